@@ -97,7 +97,7 @@ impl ClusterState {
         let observers = Observers::new(&context);
         observers.channels.set_notices(context.options.notices);
         let roles = Roles::new(&context, &links, &observers, parts.roster);
-        let replication = Replication::new(&context, &links, &roles);
+        let replication = Replication::new(&context, &links, &observers, &roles);
         let usage = Usage::new(&context);
         let summaries = Arc::new(Summaries::new(context.clock.now()));
         let key_locks = KeyLocks::new(&context, &roles, origin);
@@ -110,6 +110,7 @@ impl ClusterState {
             &roles,
             &replication,
             &summaries,
+            &key_locks,
             parts.clock,
         );
         let registry = Arc::new(Registry::default());

@@ -45,8 +45,8 @@ pub struct ClusterOptions {
     pub acks: Acks,
     /// The policy for writes when too few copies are available.
     pub acks_shortfall: AcksShortfall,
-    /// The copy that answers a read.
-    pub reads: ReadPolicy,
+    /// The copy that answers the reads of an embedding program.
+    pub library_reads: ReadPolicy,
     /// How long one call to a peer may take.
     pub call_timeout: Duration,
     /// How long one command may take.
@@ -190,6 +190,11 @@ impl NodeContext {
         let shard = self.store.lock(slot);
         let header = shard.header(slot);
         if header.copy.is_primary() { header.copy.term().counter } else { 0 }
+    }
+
+    /// Returns the longest wait for a node that is busy. A silent one ends a wait much earlier.
+    pub(super) fn busy_timeout(&self) -> Duration {
+        self.options.op_timeout + chickadee_peer::limits::BUSY_WAIT_MAX
     }
 
     /// Returns the timeout of an operation that sends `bytes` bytes.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use crate::routing::call::connection::ReadScope;
 use bytes::Bytes;
 use chickadee_base::resp::Proto;
 use chickadee_base::types::{
@@ -21,6 +22,7 @@ use chickadee_peer::wire::snapshot::DecodeError;
 use chickadee_peer::wire::usage::{PrefixCounts, UsageQuery, UsageReport};
 use chickadee_pubsub::Channels;
 use chickadee_store::{KeyPlace, Store};
+use chickadee_system::config::ReadPolicy;
 use chickadee_system::config::{Compression, GossipProfile, MinorityPolicy};
 use chickadee_system::runtime::tasks::{BoxFuture, Executor, Stop};
 
@@ -668,6 +670,14 @@ impl ClusterHandle {
     /// Starts a command that comes from no connection.
     pub fn start_standalone(&self, call: &CommandCall<'_>, out: &mut Vec<u8>) -> StartResult {
         self.services.dispatcher.start(call, &NO_CONTEXT, out)
+    }
+
+    /// Returns the copies that may answer a read of an embedding program.
+    pub fn library_read_scope(&self) -> ReadScope {
+        match self.state.context.options.library_reads {
+            ReadPolicy::Nearest => ReadScope::Single,
+            ReadPolicy::Primary => ReadScope::Primary,
+        }
     }
 
     /// Answers a lookup from this node's copy, if possible. Any thread may call this; `thread` is

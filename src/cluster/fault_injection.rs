@@ -135,6 +135,14 @@ pub enum Rule {
     SetAside,
     /// The nodes of a losing history give up their copies.
     LoserSetsAside,
+    /// A node reads only under a lease from a quorum.
+    QuorumLease,
+    /// Other commands wait for a reserved key.
+    Reservations,
+    /// The next primary of a slot gets its reservations.
+    ReservationsSurvive,
+    /// A read of a key that has changed during its round runs again.
+    YoungReads,
 }
 
 impl Rule {

@@ -148,7 +148,7 @@ pub use execution::program::group_commit::GROUP_PROGRAMS_MAX;
 pub use execution::transaction::recovery::StalledIntent;
 pub use failover::ownership::agreement::{Agreement, MemberProblem};
 pub use failover::ownership::progress::Progress;
-use failover::ownership::{proposer, reconcile};
+use failover::ownership::{lease_renewal, proposer, reconcile};
 use failover::roles::fence;
 pub use failover::roles::fence::FenceReason;
 pub use failover::roles::flush_log::FlushLog;
@@ -164,11 +164,12 @@ pub use peers::serve::PeerService;
 pub use registry::users::StoredUsers;
 pub use registry::users::exchange::{UserConfirmation, UserExchange, UserSurvey};
 pub use registry::{Registry, Revisions};
+pub use routing::call::batch::fits_batch;
 pub use routing::call::bundle::{BundlePosition, BundleReply, Bundles, ReplySink};
 pub use routing::call::class::RequestClass;
-pub use routing::call::connection::{ConnectionState, LockWait, ReadScope};
+pub use routing::call::connection::{ConnectionState, LockWait, Pipelining, ReadScope};
 pub use routing::call::plan::Port;
-pub use routing::call::waves::{WavePosition, Waves, plan_waves};
+
 pub use routing::call::{CommandCall, LaterReply, ReplyPlace, StartResult};
 pub use routing::coordinator::lookup::KeyLookup;
 pub use routing::coordinator::multi::{Queued, Transaction};
@@ -198,6 +199,10 @@ impl ClusterHandle {
         tasks.spawn(
             "propose",
             proposer::run(Arc::clone(&self.services.reconciler), tasks.stop_signal()),
+        );
+        tasks.spawn(
+            "lease",
+            lease_renewal::run(Arc::clone(&self.services.reconciler), tasks.stop_signal()),
         );
         tasks.spawn(
             "upkeep",

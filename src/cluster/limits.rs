@@ -54,6 +54,15 @@ pub(crate) const READ_LEASE: Duration = Duration::from_millis(300);
 /// The time for which a primary honours a read lease after its end. It covers the resolution of the
 /// replica's clock, and the drift between the two clocks.
 pub(crate) const READ_LEASE_MARGIN: Duration = Duration::from_millis(25);
+/// The duration of a node's lease from a quorum. A failover takes longer, and so does not wait for it.
+pub(crate) const QUORUM_LEASE: Duration = Duration::from_millis(400);
+
+/// The bytes of operations at which a wave ends, and the most that a command of a batch may have.
+pub(crate) const WAVE_BYTES_MAX: usize = 1024 * 1024;
+/// The most commands in one wave.
+pub(crate) const WAVE_COMMANDS_MAX: usize = 1024;
+/// The number of commands below which cuts do not shrink a connection's waves.
+pub(crate) const WAVE_COMMANDS_MIN: usize = 8;
 
 /// Maximum bytes of a bundle: the commands that are sent to one node together.
 pub(crate) const BUNDLE_MAX: usize = 16 * 1024;
@@ -176,10 +185,8 @@ pub(crate) const FAN_OUT_MAX: usize = 512;
 /// Keys of one command that are processed without yielding, or each time a shard is locked.
 pub(crate) const FAN_OUT_STEP: usize = 4096;
 
-/// The number of keys after which a `MULTI` without `WATCH` commits and continues in a new
-/// transaction, so that a bulk load holds few locks at a time. A script does the same after its
-/// first `SCAN` or `KEYS`.
-pub(crate) const ATOMIC_KEYS_MAX: usize = 16 * 1024;
+/// The most commands of a `MULTI` that publishes its messages as part of its commit.
+pub(crate) const PUBLISHING_COMMANDS_MAX: usize = 16 * 1024;
 /// Maximum number of keys that a script touches plus changes that it makes. All changes to a slot
 /// are applied under one lock, so this bounds the time for which that lock is held.
 pub(crate) const SCRIPT_CHANGES_MAX: usize = 400_000;

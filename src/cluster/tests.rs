@@ -158,7 +158,7 @@ pub(super) fn node_with(
         restart_wait: Duration::from_mins(10),
         acks: Acks::Quorum,
         acks_shortfall: AcksShortfall::Accept,
-        reads: ReadPolicy::Nearest,
+        library_reads: ReadPolicy::Nearest,
         call_timeout: Duration::from_millis(250),
         op_timeout: Duration::from_secs(2),
         sync_rate: ByteSize(0),
@@ -387,8 +387,14 @@ async fn a_holder_under_repair_during_a_handover_is_not_up_to_date() {
 
     for is_repaired in [false, true] {
         let holders = vec![(repaired, false), (late, false)];
-        let mut handed_over =
-            [SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), holders }];
+        let mut handed_over = [SlotHandover {
+            slot,
+            term,
+            clock: 5,
+            watermarks: Vec::new(),
+            holders,
+            reserved: Vec::new(),
+        }];
         let drain = state.ownership.drain_holders(&mut handed_over);
         let repair = async {
             if is_repaired {
@@ -455,7 +461,14 @@ async fn a_holder_to_which_the_last_primary_did_not_send_is_repaired() {
             header.copy = SlotCopy::IN_SYNC.under(term);
         }
         let holders = follows.then_some((newcomer, true)).into_iter().collect();
-        let handover = SlotHandover { slot, term, clock: 5, watermarks: Vec::new(), holders };
+        let handover = SlotHandover {
+            slot,
+            term,
+            clock: 5,
+            watermarks: Vec::new(),
+            holders,
+            reserved: Vec::new(),
+        };
         assert_eq!(state.ownership.accept(other, &[handover], &mut state.ownership.attempt()), 1);
         let is_dirty =
             |node| state.links.link(node).expect("it is known").dirty_slots().contains(slot);

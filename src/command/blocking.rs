@@ -26,6 +26,8 @@ const GROUP_MARKER: u8 = b'g';
 
 /// The maximum number of arguments after the keys of `BLMPOP` and `BZMPOP`, as in `LEFT COUNT 9`.
 const POP_OPTIONS_MAX: usize = 3;
+/// The arguments after the key of `XADD` within which `MAXLEN` and its length must be.
+const XADD_OPTIONS_MAX: usize = 6;
 
 /// Returns the type of value that a command waits for, or `None` if it does not block.
 pub fn awaited_kind(spec: &CommandSpec) -> Option<Kind> {
@@ -37,14 +39,29 @@ pub fn awaited_kind(spec: &CommandSpec) -> Option<Kind> {
     spec.flags.has(Flags::BLOCKING).then_some(kind)
 }
 
-/// Returns the keys from which a non-blocking command pops. Such a command could take the items
-/// that blocked clients are waiting for.
-pub fn popped_keys<'s, 'a>(
-    spec: &CommandSpec,
-    args: &'s [&'a [u8]],
-) -> impl Iterator<Item = &'a [u8]> + use<'s, 'a> {
-    let sources = if spec.id.has(Property::MovesItem) { 1 } else { usize::MAX };
-    keys(spec, args).take(if spec.id.has(Property::Pops) { sources } else { 0 })
+/// The [`tolerance`] of a command that never waits for a blocked client.
+pub const TOLERATES_ALL: u8 = u8::MAX;
+
+/// Returns how many changes a key may have had since it woke a blocked client, before a command on
+/// it must wait until that client has run.
+///
+/// Most commands could remove or show the client's item, and always wait. Those that only add must
+/// not, or a queue with idle consumers would take one item for each round trip.
+pub fn tolerance(spec: &CommandSpec, args: Args<'_>) -> u8 {
+    match spec.id {
+        Id::XAdd => {
+            let mut options = args.iter().skip(2).take(XADD_OPTIONS_MAX);
+            let length = options.find(|it| it.eq_ignore_ascii_case(b"maxlen")).and_then(|_| {
+                options.take(2).find_map(|it| str::from_utf8(it).ok()?.parse::<u64>().ok())
+            });
+            length.and_then(|it| it.try_into().ok()).unwrap_or(TOLERATES_ALL)
+        }
+        Id::XTrim | Id::XDel => 0,
+        Id::Get | Id::LPush | Id::RPush | Id::LPushX | Id::RPushX | Id::ZAdd => TOLERATES_ALL,
+        Id::Expire | Id::PExpire | Id::Watch => TOLERATES_ALL,
+        _ if spec.group == Group::Stream || spec.flags.has(Flags::BLOCKING) => TOLERATES_ALL,
+        _ => 0,
+    }
 }
 
 /// Returns the wait marker for a stream key: either the id after which entries are awaited, or the

@@ -71,7 +71,7 @@
 pub mod blocking;
 mod call;
 pub mod collections;
-pub mod deletion;
+
 pub mod error;
 mod expiry;
 pub mod function;

@@ -293,6 +293,11 @@ impl Channels {
         self.feed.close();
     }
 
+    /// Returns whether a client of this node caches keys.
+    pub fn has_trackers(&self) -> bool {
+        self.tracked.is_used()
+    }
+
     /// Waits until this node has a consumer of key events.
     pub async fn events_wanted(&self) {
         while !self.want_events() {

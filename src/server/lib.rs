@@ -77,6 +77,7 @@ use chickadee_base::rng::Randomness;
 use chickadee_base::types::{ByteSize, HostNameTable};
 use chickadee_cluster::{SlowCommand, StoredUser};
 use chickadee_system::config::ClientConfig;
+use chickadee_system::config::ReadPolicy;
 use chickadee_system::metrics::{ServerMetrics, level};
 use chickadee_system::runtime::clock::SharedClock;
 use chickadee_system::runtime::tasks::lock;
@@ -171,6 +172,8 @@ pub struct Server {
     handshakes: handshake_queues::HandshakeQueues,
     /// The read-aheads that pipelines may have in flight, beyond the first of each.
     pipeline_window: Semaphore,
+    /// Whether `client.reads` lets any copy answer.
+    reads_nearest: bool,
     /// Notified when the node has stalled.
     stalled: Notify,
     /// The log throttle for connections closed because client buffers exceeded their budget.
@@ -203,6 +206,7 @@ impl Server {
         let limits = live_limits::LiveLimits::default();
         limits.set(&config);
         let users = Arc::new(users);
+        let reads_nearest = config.reads == ReadPolicy::Nearest;
         Arc::new(Self {
             user_files: Arc::new(UserFiles::new(Arc::clone(&users))),
             restriction_guard: Mutex::new(Box::new(|_| Ok(()))),
@@ -224,6 +228,7 @@ impl Server {
             sentinel: SentinelEvents::default(),
             handshakes: handshake_queues::HandshakeQueues::new(),
             pipeline_window: Semaphore::new(limits::PIPELINE_WINDOW_READ_AHEADS),
+            reads_nearest,
             stalled: Notify::new(),
             closed_largest: Mutex::default(),
             login_throttle: Mutex::default(),

@@ -32,9 +32,6 @@ pub(crate) const TRANSACTION_MAX: usize = 100_000;
 /// waits for their replies. A single request may exceed it.
 pub(crate) const BATCH_PARTS_MAX: usize = 16 * 1024;
 
-/// The held waves that take about as long as a group commit. More run as group commits.
-pub(crate) const WAVES_PER_GROUP_COMMIT: usize = 4;
-
 /// The initial limit on the number of replies that a connection awaits at a time. The limit adapts
 /// to the size of the replies once some have arrived.
 pub(crate) const IN_FLIGHT_INITIAL: usize = 32;

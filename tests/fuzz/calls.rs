@@ -148,7 +148,7 @@ fn shared(clock: SharedClock) -> Arc<ClusterState> {
         restart_wait: Duration::from_mins(10),
         acks: Acks::Quorum,
         acks_shortfall: AcksShortfall::Accept,
-        reads: ReadPolicy::Nearest,
+        library_reads: ReadPolicy::Nearest,
         call_timeout: Duration::from_millis(250),
         op_timeout: Duration::from_secs(2),
         sync_rate: ByteSize(0),

@@ -55,7 +55,8 @@ or DISCARD, and send the rest in another one";
 pub const TRANSACTION_TOO_LARGE: &str = "ERR the writes of this transaction are too large: this one \
 did not run";
 /// The commands of a transaction over several slots do not fit the memory for commands in flight.
-pub const TRANSACTION_NEEDS_MEMORY: &str = "ERR the transaction needs too much memory for this memory.limit; nothing that it wrote was stored";
+pub const TRANSACTION_NEEDS_MEMORY: &str = "ERR the transaction is too large for this memory.limit, so send its commands as a plain \
+pipeline; nothing that it wrote was stored";
 /// The connection limit is reached.
 pub const MAX_CLIENTS: &str = "ERR max number of clients reached";
 /// A connection did not log in within the timeout, and is closed with this error.
@@ -78,7 +79,8 @@ pub const NOSCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 pub const NOTBUSY: &str = "NOTBUSY No scripts in execution right now.";
 /// A `MULTI` ran longer than scripts may.
 pub const TRANSACTION_TOOK_TOO_LONG: &str = "ERR the transaction took longer than \
-`script.time_limit` and was stopped; nothing that it wrote was stored";
+`script.time_limit` and was stopped, so send its commands as a plain pipeline; nothing that it \
+wrote was stored";
 /// The same command has crashed or hung a node. Clients must not retry it.
 pub const QUARANTINED: &str =
     "ERR the command is in quarantine, because it has crashed or hung a node";

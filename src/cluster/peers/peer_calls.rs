@@ -139,6 +139,16 @@ impl PeerCalls {
         answer.is_ok()
     }
 
+    /// Asks a replica, which may be this node, to take over a slot, and waits until it has decided.
+    /// The answer to the next request shows the result.
+    pub(crate) async fn request_failover(&self, node: NodeId, slot: Slot) {
+        if node == self.context.options.me {
+            self.roles.failover(slot, FAILOVER_TIMEOUT).await;
+        } else if self.answers_ping(node).await {
+            drop(self.call(node, &Request::Failover(slot).encode(), true, Duration::ZERO).await);
+        }
+    }
+
     /// Fetches the response to a request that is parked (queued for a lock) at another node. If
     /// this returns an error, the parked request may still have been executed.
     pub(crate) async fn collect(&self, node: NodeId, ticket: u64) -> Answer {

@@ -232,6 +232,21 @@ impl PeerService {
                 state.primary.peer_operations.add(1);
                 return PendingAnswer::Round(executor.execute_round(&round));
             }
+            Request::Leg(leg) => {
+                if leg.receipts.is_some() {
+                    before_writes();
+                }
+                return executor.serve_leg(from.node, &leg, request);
+            }
+            Request::Reservations(ids) => {
+                respond_now(&Response::Reservations(state.key_locks.waves.open_among(ids)))
+            }
+            Request::LockKeyspace(id, step) => {
+                services.transactor.serve_keyspace_step(from.node, id, step)
+            }
+            Request::QuorumLease(roster) => {
+                respond_now(&Response::Present(state.roles.grant_lease(from.node, roster)))
+            }
             Request::WaitForLock { id, slot, request } => executor.serve_lock(id, slot, request),
             Request::Forward(request) => services.transactor.serve_forward(from.node, request),
             Request::Withdraw(ticket) => {
@@ -298,7 +313,9 @@ impl PeerService {
             Request::Digests { slots } => self.digests(&slots),
             Request::Compare(request) => services.transfer.serve_comparison(request),
             Request::Fetch { slot, hashes } => self.fetch(from.node, slot, &hashes),
-            Request::Terms { slots, claims } => services.reconciler.serve_claim(slots, claims),
+            Request::Terms { slots, claims } => {
+                services.reconciler.serve_claim(from.node, slots, claims)
+            }
             Request::Mapped(slots) => {
                 state.roles.note_mapped(&slots);
                 respond_now(&Response::Present(true))
@@ -325,7 +342,9 @@ impl PeerService {
                 }
                 answer
             }
-            Request::Events(place) => services.event_reader.serve_events(from.node, place),
+            Request::Events(place, has_trackers) => {
+                services.event_reader.serve_events(from.node, place, has_trackers)
+            }
             Request::Await(_) | Request::Leave(..) => services.dispatcher.serve_waiting(&decoded),
             Request::Probe { node } => services.reconciler.probe(node),
             Request::Member(request) => {
@@ -408,7 +427,10 @@ impl LaneSession for PeerSession {
         } else {
             self.bundles.readings = None;
             self.service.execute(self.from, request, timeout, &mut || {
-                self.bundles.refused.clear();
+                // A leg is no retry of a bundled command.
+                if !Request::is_leg(request) {
+                    self.bundles.refused.clear();
+                }
                 self.turn.expect_writes();
             })
         };

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering, fence};
 use bytes::Bytes;
 use chickadee_base::resp::{Proto, errors, is_null};
 use chickadee_base::types::Db;
-use chickadee_cluster::{ClusterHandle, CommandCall, ConnectionState, KeyLookup, ReadScope};
+use chickadee_cluster::{ClusterHandle, CommandCall, ConnectionState, KeyLookup};
+use chickadee_command::table::parse::keys;
 use chickadee_command::{CommandSpec, Id, blocking};
 use chickadee_system::metrics::Metrics;
 use chickadee_system::runtime::buffer_pool::PooledBuffer;
@@ -166,7 +167,7 @@ impl LibraryCommand {
         Box::pin(async move {
             let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
             let proto = Proto::Resp3;
-            connection.set_read_scope(ReadScope::Single);
+            connection.set_read_scope(cluster.library_read_scope());
             let alone =
                 CommandCall::standalone(self.spec, &args, &connection, cluster.shared().wall());
             let mut out = Vec::new();
@@ -187,7 +188,9 @@ impl LibraryCommand {
             if caller.is_closed() {
                 return None;
             }
-            let may_hold_locks = !blocking::may_split(self.spec);
+            let args: Vec<&[u8]> = self.args.iter().map(|arg| &**arg).collect();
+            let may_hold_locks = keys(self.spec, &args).nth(1).is_some();
+            drop(args);
             let connection = Arc::<ConnectionState>::default();
             let mut reply = self.reply(cluster, Arc::clone(&connection));
             tokio::select! {
@@ -197,7 +200,7 @@ impl LibraryCommand {
                     if !may_hold_locks {
                         return None;
                     }
-                    // A move between slots is a transaction, which must reach its end.
+                    // A command on several slots may be a transaction, which must reach its end.
                     connection.withdraw();
                 }
                 reply = &mut reply => return Some(reply),

@@ -299,7 +299,7 @@ impl Bootstrap {
             restart_wait: config.cluster.restart_wait,
             acks: config.cluster.acks,
             acks_shortfall: config.cluster.acks_shortfall,
-            reads: config.client.reads,
+            library_reads: config.client.library_reads,
             call_timeout: config.peer.call_timeout,
             op_timeout: config.client.op_timeout,
             sync_rate: config.peer.sync_rate,

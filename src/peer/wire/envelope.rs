@@ -41,7 +41,7 @@ const SPLIT_READ: OperationContext = {
 };
 const SPLIT_READ_FIELDS: [u8; 3] = [2, 6, 3];
 /// The most bytes that a context adds to a bundle's part. A bundle has no scripts, so no rights.
-pub const PART_CONTEXT_MAX: usize = 18;
+pub const PART_CONTEXT_MAX: usize = 29;
 /// The bytes to reserve before a reply. They hold the fields of any response without a trace.
 pub const RESPONSE_HEAD: usize = 48;
 

@@ -56,6 +56,10 @@
 //! | `Present`, `Mapped` | any → any | `Present` |
 //! | `Probe` | any → a witness | `Present` |
 //! | `Roster` | any → voters, or every node | `Roster` |
+//! | `QuorumLease` | any → voters | `Present` |
+//! | `Leg` | coordinator → primary | `All`, `Unconfirmed`, `NotPrimary` |
+//! | `LockKeyspace` | coordinator → every node | `Present`, `NotPrimary` |
+//! | `Reservations` | primary → coordinator | `Reservations` |
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -73,6 +77,7 @@ use super::clients::{ClientAnswer, ClientRequest};
 use super::comparison::{CompareAnswer, CompareRequest};
 use super::encoding::{append, put_varint, put_varint_before, take_bytes, take_varint};
 use super::forwarding::{ForwardAnswer, ForwardRequest};
+use super::leg::{Leg, ReservationId, ReservedKey};
 use super::losses::LossReport;
 use super::member::{MemberAnswer, MemberRequest};
 use super::operation::{OperationContext, ReplyDetails};
@@ -82,7 +87,9 @@ use super::registry::{RegistryAnswer, RegistryEntry, TurnStep, TurnTopic};
 use super::roster::{RankedCopies, RosterAnswer, RosterId, RosterRequest, RosterStatus};
 use super::sizes::CopySizes;
 use super::summary::{SummaryEntry, SummaryUpdate, SummaryVersion};
-use super::transaction::{LastReading, LockRequest, Round, SlotResponse, TransactionId};
+use super::transaction::{
+    KeyspaceStep, LastReading, LockRequest, Round, SlotResponse, TransactionId,
+};
 use super::usage::{UsageQuery, UsageReport};
 use super::users::{UserAnswer, UserRequest};
 
@@ -129,6 +136,8 @@ const READ_HEAD: [u8; 4] = [36, 1, 6, 0];
 pub(super) const RUN_ALL: u8 = 2;
 /// The number of [`Request::RunAllOnce`].
 pub(super) const RUN_ALL_ONCE: u8 = 37;
+/// The number of [`Request::Leg`].
+const LEG: u8 = 61;
 /// The variant number of [`Response::All`] on the wire.
 pub(super) const ALL: u8 = 2;
 /// The variant number of [`Response::Executed`] on the wire.
@@ -238,8 +247,9 @@ pub enum Request<'a> {
     FlushScripts,
     /// Stops the running script.
     KillScripts,
-    /// Reads the receiver's key event log from a position on.
-    Events(EventCursor),
+    /// Reads the receiver's key event log from a position on. The flag says that clients of the
+    /// sender cache keys, so that writes must wait until it has their events.
+    Events(EventCursor, bool),
     /// Waits until a blocked command can proceed on one of these keys.
     #[serde(borrow)]
     Await(WaitRequest<'a>),
@@ -388,6 +398,15 @@ pub enum Request<'a> {
     },
     /// Takes part in the agreement on the roster.
     Roster(Box<RosterRequest>),
+    /// Asks a voter to let no claim pass over the sender for a while. The sender has this roster.
+    QuorumLease(RosterId),
+    /// Reserves keys, and runs operations of one connection.
+    #[serde(borrow)]
+    Leg(Leg<'a>),
+    /// Asks which of these reservations the receiver still needs.
+    Reservations(Vec<ReservationId>),
+    /// Takes or releases the receiver's lock of the whole keyspace.
+    LockKeyspace(ReservationId, KeyspaceStep),
 }
 
 /// The request for the receipts of a bundle.
@@ -555,7 +574,7 @@ pub struct Terms {
     /// is out of sync.
     pub held: Vec<Option<CopyDescription>>,
     /// The requested slots for which the responder is the primary, or that are being handed over to
-    /// it.
+    /// it. All of them, if a node that was not asked may still read under a lease.
     pub taken: SlotSet,
     /// The floors that the responder has stored for the slots beside its snapshot.
     pub floors: Vec<SlotFloor>,
@@ -563,6 +582,9 @@ pub struct Terms {
     pub remembered: Option<Term>,
     /// The responder's roster; `None` if it is in no cluster yet, and so routes no command.
     pub roster: Option<RosterId>,
+    /// The keys in the slots that the responder's commands in flight have reserved, or may have
+    /// used.
+    pub reserved: Vec<ReservedKey>,
 }
 
 /// The description of a slot copy that is in sync.
@@ -654,6 +676,8 @@ pub struct SlotHandover {
     pub watermarks: Vec<(NodeId, u64)>,
     /// The other holders, each with whether it has received all earlier writes.
     pub holders: Vec<(NodeId, bool)>,
+    /// The reserved keys.
+    pub reserved: Vec<ReservedKey>,
 }
 
 /// The state of key events that passes to the next primary in a handover.
@@ -828,6 +852,10 @@ pub enum Response<'a> {
     },
     /// The answer to `Roster`.
     Roster(RosterAnswer),
+    /// Not executed: an operation of a leg would have to wait for its keys.
+    Locked,
+    /// The reservations that are still needed.
+    Reservations(Vec<ReservationId>),
 }
 
 impl Request<'_> {
@@ -845,6 +873,11 @@ impl Request<'_> {
 }
 
 impl<'a> Request<'a> {
+    /// Returns whether an encoded request is a leg.
+    pub fn is_leg(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&LEG)
+    }
+
     /// Decodes a request; `None` if it is unknown or malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()

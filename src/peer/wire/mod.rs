@@ -39,6 +39,7 @@ mod golden;
 pub mod hello;
 pub mod key_list;
 pub mod keys;
+pub mod leg;
 pub mod losses;
 pub mod member;
 pub mod message;

@@ -16,6 +16,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::leg::ReservationId;
 use super::raw::Raw;
 
 /// The error for a script that needs more than one slot. Only clients of the cluster port see it.
@@ -41,6 +42,8 @@ pub struct OperationContext {
     pub accepts_replica: bool,
     /// Asks for a receipt.
     pub receipt: Option<ReceiptRequest>,
+    /// The reservation that the operation's keys belong to.
+    pub reservation: Option<ReservationId>,
 }
 
 /// A coordinator's request to record that an operation has run.
@@ -67,6 +70,7 @@ impl OperationContext {
             wants_intent_age: false,
             accepts_replica: false,
             receipt: None,
+            reservation: None,
         }
     }
 
@@ -87,6 +91,7 @@ impl OperationContext {
             wants_intent_age,
             accepts_replica,
             receipt,
+            reservation,
         } = self;
         writer.is_none()
             && rights.is_empty()
@@ -94,6 +99,7 @@ impl OperationContext {
             && !*wants_intent_age
             && !*accepts_replica
             && receipt.is_none()
+            && reservation.is_none()
     }
 
     /// Returns the receipt for the operation's reply, if one is requested.
@@ -124,6 +130,7 @@ enum ContextField<'a> {
     Receipt(ReceiptRequest),
     AcceptsReplica,
     Lookup,
+    Reservation(ReservationId),
 }
 
 impl Serialize for OperationContext {
@@ -136,6 +143,7 @@ impl Serialize for OperationContext {
             wants_intent_age,
             accepts_replica,
             receipt,
+            reservation,
         } = self;
         let flags = [
             writer.is_some(),
@@ -144,6 +152,7 @@ impl Serialize for OperationContext {
             *wants_intent_age,
             receipt.is_some(),
             *accepts_replica,
+            reservation.is_some(),
         ];
         let count = flags.into_iter().map(usize::from).sum::<usize>().saturating_add(rights.len());
         let mut list = serializer.serialize_seq(Some(count))?;
@@ -159,6 +168,7 @@ impl Serialize for OperationContext {
         put(wants_intent_age.then_some(ContextField::IntentAge))?;
         put(receipt.map(ContextField::Receipt))?;
         put(accepts_replica.then_some(ContextField::AcceptsReplica))?;
+        put(reservation.map(ContextField::Reservation))?;
         list.end()
     }
 }
@@ -184,6 +194,7 @@ impl<'de> Deserialize<'de> for OperationContext {
                         }
                         ContextField::Trace(limit) => context.trace = Some(limit),
                         ContextField::AcceptsReplica => context.accepts_replica = true,
+                        ContextField::Reservation(id) => context.reservation = Some(id),
                         ContextField::IntentAge => context.wants_intent_age = true,
                         ContextField::Receipt(request) => context.receipt = Some(request),
                     }

@@ -1,5 +1,7 @@
 //! The messages for reads at replicas: their leases, and the reports of the reads to the primary.
 
+use std::time::Duration;
+
 use chickadee_base::types::{Db, Slot, SlotSet, WallMillis};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +25,8 @@ pub struct ReadLease {
     pub tracked_up_to: u32,
     /// Whether the primary may evict soon, and so needs to know of every hit.
     pub wants_all_hits: bool,
+    /// The duration of the lease. It ends within the primary's own lease from a quorum.
+    pub duration: Duration,
 }
 
 /// A read that a replica has served.

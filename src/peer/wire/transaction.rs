@@ -424,3 +424,19 @@ fn append(value: &impl Serialize, mut out: Vec<u8>) -> Vec<u8> {
     super::encoding::append(&mut out, value).expect("plain values can be written to a vector");
     out
 }
+
+/// A step of the lock that a transaction with a command over the whole keyspace takes at all nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyspaceStep {
+    /// Lets the receiver's running transactions end, and starts no other.
+    Pause,
+    /// Makes the writes to some keys wait.
+    Lock {
+        /// The text with which those keys begin.
+        prefix: Vec<u8>,
+        /// Whether their reads wait too.
+        excludes_reads: bool,
+    },
+    /// Ends both.
+    Release,
+}

@@ -19,7 +19,7 @@ use chickadee_cluster::{OperationOutcome, outcome_of};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Connection;
-use crate::connection::held::{HeldCommands, WaveStarter};
+
 use crate::connection::replies::{OutputLimitExceeded, Replies};
 use crate::connection::timing::ReplyTimer;
 use crate::limits;
@@ -53,7 +53,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
     pub(super) async fn await_replies(&mut self) -> Result<(), OutputLimitExceeded> {
         let mut timer = ReplyTimer::default();
         loop {
-            let arrival = poll_fn(|context| self.poll_wave(&mut timer, context)).await?;
+            let arrival = poll_fn(|context| self.poll_replies(&mut timer, context)).await?;
             if self.replies.awaits_acks() {
                 let backend = self.backend;
                 let stats = &self.server.stats;
@@ -72,27 +72,8 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
                 continue;
             }
             self.session.end_transaction(&self.client);
-            if self.held.is_empty() {
-                return Ok(());
-            }
-            let order = self.barrier.order();
-            let (starter, held) = self.wave_starter();
-            Box::pin(starter.start_next(held, order)).await;
+            return Ok(());
         }
-    }
-
-    fn wave_starter(&mut self) -> (WaveStarter<'_, B>, &mut HeldCommands) {
-        let starter = WaveStarter {
-            client: &self.client,
-            server: self.server,
-            backend: self.backend,
-            port: self.port,
-            shared: &self.shared,
-            bundles: &self.bundles,
-            replies: &mut self.replies,
-            stalls: self.stalls,
-        };
-        (starter, &mut self.held)
     }
 
     /// Sends the finished replies at the start of the batch, and waits until the client is not
@@ -101,11 +82,6 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         let mut finished = self.replies.take_sendable();
         count_failures(&finished, self.server, &mut self.session);
         finished.move_to(&mut self.io.outbox);
-        if self.replies.is_held_next() {
-            // Its wave would wait for later replies, which cannot be sent before its own.
-            let (starter, held) = self.wave_starter();
-            starter.start_first(held);
-        }
         let held = self.replies.len() + self.shared.partial_bytes();
         self.io.set_other_bytes(held + self.session.queued_bytes());
         self.has_waited = true;
@@ -114,7 +90,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
             while !self.io.try_begin_wait(true, false) {
                 tokio::task::yield_now().await;
             }
-            let work = poll_fn(|context| match self.poll_wave(timer, context) {
+            let work = poll_fn(|context| match self.poll_replies(timer, context) {
                 Poll::Ready(Err(exceeded)) => Poll::Ready(Err(exceeded)),
                 Poll::Ready(Ok(_)) | Poll::Pending => {
                     self.io.poll_work(true, context).map_err(|_logged| OutputLimitExceeded)
@@ -132,7 +108,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
     }
 
     /// Is ready once the commands that have started have their replies, or there is a surplus.
-    fn poll_wave(
+    fn poll_replies(
         &mut self,
         timer: &mut ReplyTimer,
         context: &mut Context<'_>,
@@ -179,8 +155,7 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
     /// can reduce it.
     #[cold]
     fn is_surplus(&self, length: usize) -> bool {
-        length > self.server.awaited_bytes_max()
-            && (!self.replies.sendable().is_empty() || self.replies.is_held_next())
+        length > self.server.awaited_bytes_max() && !self.replies.sendable().is_empty()
     }
 
     #[cold]

@@ -19,7 +19,7 @@ use crate::commands::context::{AfterCommand, CommandContext};
 use crate::commands::{
     cluster_wide, connection as connection_commands, node as node_commands, other_clients,
 };
-use crate::connection::held::HeldCommands;
+
 use crate::connection::replies::Replies;
 use crate::connection::rights::BlockedRights;
 use crate::connection::timing::Stopwatch;
@@ -86,10 +86,6 @@ pub(super) struct RequestContext<'p, B> {
     pub(super) bundles: &'p Bundles,
     /// Whether this is the only request in the input buffer.
     pub(super) is_alone: bool,
-    /// The request's wave. After wave 0, it is added to `held` and does not start yet.
-    pub(super) wave: usize,
-    pub(super) held: &'p mut HeldCommands,
-    /// Receives the pending reply of a blocking command.
     pub(super) blocked: &'p mut Option<BlockedCommand>,
 }
 

@@ -66,7 +66,7 @@ impl<B: Backend> RequestContext<'_, B> {
             self.start_stopwatch(index, spec, args);
             return done;
         }
-        // A command that is bundled or held has not run yet, and is measured when it does.
+        // A command that is bundled has not run yet, and is measured when it does.
         let has_run = self.replies.deferred_count() == index;
         let took = if has_run { self.readings.end_lap(self.server) } else { Duration::ZERO };
         if self.server.slow.is_slow(took) && !has_secrets(spec, args) && self.blocked.is_none() {
@@ -157,7 +157,7 @@ impl<B: Backend> RequestContext<'_, B> {
         target: ReplyTarget,
     ) -> (Route, AfterCommand) {
         let ReplyTarget { offset, limit, .. } = target;
-        self.shared.set_watching(self.session.watched_bytes > 0);
+
         self.shared.set_read_scope(self.read_scope());
         let call = CommandCall {
             spec,
@@ -180,10 +180,6 @@ impl<B: Backend> RequestContext<'_, B> {
             && !spec.flags.has(BLOCKING_WRITE)
         {
             tracking.record(spec, args);
-        }
-        if self.wave > 0 {
-            self.hold(&call, target.wanted);
-            return (Route::Proxied, AfterCommand::Continue);
         }
         let wants_lookup = is_counted(spec, args);
         let started = match self.writer_context(spec) {
@@ -215,21 +211,13 @@ impl<B: Backend> RequestContext<'_, B> {
         (route, AfterCommand::Continue)
     }
 
-    /// Keeps a command until its wave starts.
-    #[inline(never)]
-    fn hold(&mut self, call: &CommandCall<'_>, wanted: bool) {
-        let mut context = self.writer_context(call.spec).unwrap_or_default();
-        context.wants_lookup = is_counted(call.spec, call.args);
-        self.replies.push_held(wanted);
-        self.held.push(call, context, self.replies);
-    }
-
     /// Returns the copies that may answer this connection's next read. A cluster client reads at a
     /// replica only on request, because otherwise its slot map is outdated and needs a redirect.
     fn read_scope(&self) -> ReadScope {
         if self.session.watched_bytes > 0
             || self.session.tracking.is_some()
-            || self.port == Port::Cluster && !self.session.reads_replicas
+            || !self.session.reads_replicas
+                && (self.port == Port::Cluster || !self.server.reads_nearest)
         {
             ReadScope::Primary
         } else if self.is_alone {

@@ -17,7 +17,7 @@
 //!
 //! - `io` reads from the socket and writes to it, and `requests` parses the input.
 //! - `wait` chooses what a request waits for, given the requests in flight that `barrier` records.
-//!   `held` keeps later waves until the earlier writes have finished.
+
 //! - `dispatch` runs one request with the state in `context`; `transaction` runs `MULTI`, `EXEC`
 //!   and `WATCH`; `redirects` decides when to answer `MOVED`.
 //! - `replies` puts the replies in order, and `outbox` holds them until they are written. `review`
@@ -33,7 +33,7 @@ mod barrier;
 pub(super) mod close_reason;
 mod context;
 mod dispatch;
-mod held;
+
 mod io;
 pub(super) mod linger;
 mod long_replies;
@@ -58,8 +58,8 @@ use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::log;
 use chickadee_base::resp::{Args, Encoder, ProtocolError, errors, is_null};
 use chickadee_base::types::Instant;
-use chickadee_cluster::{OperationOutcome, WavePosition, outcome_of};
-use chickadee_command::deletion::WriteOrder;
+use chickadee_cluster::{OperationOutcome, Pipelining, outcome_of};
+
 use chickadee_command::{CommandSpec, Flags, Runs};
 use chickadee_peer::limits::BATCH_TIME;
 use chickadee_pubsub::Mail;
@@ -78,7 +78,7 @@ use crate::connection::barrier::Barrier;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::context::{BlockedCommand, Readings, RequestContext};
 use crate::connection::dispatch::ends_batch;
-use crate::connection::held::HeldCommands;
+
 use crate::connection::io::ConnectionIo;
 use crate::connection::long_replies::ReplyForecast;
 use crate::connection::redirects::Redirects;
@@ -152,7 +152,10 @@ pub(super) struct Connection<'a, B, S> {
     /// Commands for other nodes, which are sent when the connection awaits its replies.
     bundles: Bundles,
     barrier: Barrier,
-    held: HeldCommands,
+    /// Whether the commands of the current batch take effect in their order, whatever their slots.
+    is_ordered: bool,
+    /// The same for the next batch.
+    is_order_wanted: bool,
     /// The limit of replies in flight: at most as many as fit in `Server::awaited_bytes_max`, if
     /// they have the mean size of those that the last batch awaited.
     in_flight_max: usize,
@@ -195,7 +198,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             has_waited: false,
             has_used_lists: false,
             barrier: Barrier::default(),
-            held: HeldCommands::default(),
+            is_ordered: false,
+            is_order_wanted: false,
             in_flight_max: limits::IN_FLIGHT_INITIAL,
             forecast: ReplyForecast::default(),
             stalls: stops,
@@ -293,6 +297,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     #[inline]
     fn begin_batch(&mut self) {
         self.replies.begin_batch(&mut self.io.outbox);
+        self.is_ordered = self.is_order_wanted;
         self.batch = self.batch.saturating_add(1);
         self.client.set_batch(Some(self.batch));
     }
@@ -526,7 +531,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         self.replies.ready.len() + self.shared.partial_bytes() >= limits::BATCH_REPLY_BYTES
             || self.replies.lent.is_some()
             || self.replies.deferred_count() >= self.in_flight_max
-            || self.shared.len() + self.held.arg_count() >= limits::BATCH_PARTS_MAX
+            || self.shared.len() >= limits::BATCH_PARTS_MAX
     }
 
     /// Returns whether the batch has occupied the thread for too long.
@@ -561,10 +566,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             let prerequisite = self.prerequisite(request);
             let pauses = self.is_paused(request);
             let class = self.class_of(request);
-            let (wait, position) =
-                self.choose_wait(&ahead, at, class, pauses || prerequisite.is_some());
-            match wait {
-                Wait::Slot | Wait::Backlog | Wait::Wave => {}
+            match self.choose_wait(request, class, pauses || prerequisite.is_some()) {
+                Wait::Slot | Wait::Backlog => {}
                 Wait::Replies => {
                     if let Err(ended) = self.wait_to_start(request, pauses, prerequisite).await {
                         return ReadAheadProgress::End(ended);
@@ -575,17 +578,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     ran = ReadAheadProgress::WriteFirst(request.range.start);
                     break;
                 }
-                Wait::NextReadAhead => {
-                    ran = ReadAheadProgress::UpTo(request.range.start);
-                    break;
-                }
             }
             if has_stalled {
                 Encoder::new(&mut self.replies.ready, self.session.proto)
                     .error(errors::NODE_STALLED);
                 return ReadAheadProgress::End(CloseReason::Stalled);
             }
-            let (spec, after) = self.start_request(at, request, class, position);
+            let (spec, after) = self.start_request(at, request, class);
             *last = spec.or(*last);
             if spec.is_some_and(|spec| matches!(spec.runs, Runs::Connection | Runs::Node)) {
                 // The command may have been `AUTH` or `ACL LOAD`, which change the connection's
@@ -615,10 +614,8 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     }
 
     fn refresh_write_order(&mut self) {
-        let is_total = self.server.live().config.ordered_writes;
-        let order = if is_total { WriteOrder::Total } else { WriteOrder::Partial };
-        self.barrier.set_order(order);
-        self.shared.set_write_order(order);
+        self.is_order_wanted =
+            self.port == Port::Client && self.server.live().config.ordered_writes;
     }
 
     /// Returns whether the node has stalled since the connection was made. If so, the connection's
@@ -695,7 +692,6 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         at: usize,
         request: &ParsedRequest,
         class: RequestClass,
-        position: WavePosition,
     ) -> (Option<&'static CommandSpec>, AfterCommand) {
         let answers = self.session.reply_mode;
         let mut wanted = self.session.sends_next_reply();
@@ -720,6 +716,13 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             Ok(spec) => {
                 self.barrier.record_queued(spec, &self.session);
                 let is_alone = request.range == (0..self.io.input.len());
+                self.shared.set_pipelining(
+                    match (is_alone || class == RequestClass::Global, self.is_ordered) {
+                        (true, _) => Pipelining::None,
+                        (false, true) => Pipelining::Ordered,
+                        (false, false) => Pipelining::BySlot,
+                    },
+                );
                 let mut parts = RequestContext {
                     server: self.server,
                     backend: self.backend,
@@ -732,16 +735,22 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     key_position: self.requests.key_position(at),
                     bundles: &self.bundles,
                     is_alone,
-                    wave: position.wave,
-                    held: &mut self.held,
+
                     blocked: &mut self.blocked,
                 };
                 let (route, followed) = parts.run(spec, &args, wanted);
                 after = followed;
                 if !is_alone {
-                    let is_leased = self.replies.is_last_write_leased();
-                    self.barrier.record(spec, class, &args, route, position);
-                    self.barrier.record_lease(spec, &args, position, is_leased);
+                    self.barrier.record(class);
+                    if route == Route::Proxied && class == RequestClass::Command && !spec.is_write()
+                    {
+                        let is_spread = matches!(spec.runs, Runs::FanOut(_)) && args.len() > 2;
+                        if !self.shared.has_batch() && (self.is_ordered || is_spread) {
+                            self.barrier.record_loose_read();
+                        }
+                    } else if self.replies.is_last_write_leased() {
+                        self.barrier.record_leased_write();
+                    }
                 }
                 self.counts.count(spec, route);
                 if let Some(read) = Read::of(spec, &args) {

@@ -26,7 +26,7 @@ use crate::connection::timing::Stopwatch;
 use crate::limits::{BATCH_REPLY_BYTES, UNCOPIED_REPLY_MIN};
 use crate::lookups::Read;
 use crate::stats::{ReplyAuthor, Route};
-use crate::{BundlePosition, BundleReply, PendingWrite, ReplySink, StartResult};
+use crate::{BundlePosition, BundleReply, PendingWrite, ReplySink};
 
 /// The error that a client has more unsent replies or messages than its limit allows.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,8 +52,6 @@ pub(super) struct Replies {
     writes: Vec<PendingWrite>,
     /// The ranges of those replies in `ready`.
     write_ranges: Vec<Range<usize>>,
-    /// The places of those replies in `waiting` instead, if the writes were held for a later wave.
-    write_places: Vec<usize>,
     /// The timer of the wait for those acknowledgements.
     ack_alarm: Alarm,
 }
@@ -79,8 +77,7 @@ enum ReplyState {
     Detailed(BoxFuture<'static, OperationReply>, WakeFilter),
     /// The reply arrives as part of a bundle.
     InBundle(BundlePosition),
-    /// The command has not started.
-    Held,
+
     Done(Bytes),
     /// The reply had this many bytes, and was sent before the end of its batch.
     Sent(usize),
@@ -120,7 +117,6 @@ impl Replies {
         free_if_long(&mut self.stopwatches);
         free_if_long(&mut self.writes);
         free_if_long(&mut self.write_ranges);
-        free_if_long(&mut self.write_places);
     }
 
     /// Appends a reply that is in flight.
@@ -142,28 +138,6 @@ impl Replies {
     /// Appends a reply that arrives as part of a bundle.
     pub(super) fn push_bundled(&mut self, position: BundlePosition, wanted: bool) {
         self.defer(ReplyState::InBundle(position), wanted);
-    }
-
-    /// Appends the place for the reply of a command that starts later.
-    pub(super) fn push_held(&mut self, wanted: bool) {
-        self.defer(ReplyState::Held, wanted);
-    }
-
-    /// Fills such a place when its command has started, with `out` as its buffer.
-    pub(super) fn fill_held(&mut self, place: usize, started: StartResult, out: Vec<u8>) {
-        let waiting = &mut self.waiting[place];
-        let done = ReplyState::Done(if waiting.wanted { out.into() } else { Bytes::new() });
-        waiting.state = match started {
-            StartResult::Done => done,
-            StartResult::Written(awaited) => {
-                debug_assert!(self.write_ranges.is_empty(), "the first wave is acknowledged");
-                self.writes.push(awaited);
-                self.write_places.push(place);
-                done
-            }
-            StartResult::Waiting(reply) => ReplyState::Pending(reply, WakeFilter::default()),
-            StartResult::Bundled(position) => ReplyState::InBundle(position),
-        };
     }
 
     fn defer(&mut self, state: ReplyState, wanted: bool) {
@@ -192,9 +166,7 @@ impl Replies {
     /// Returns whether there is a deferred reply at `index`, and it has a future of its own.
     #[inline]
     pub(super) fn has_future(&self, index: usize) -> bool {
-        self.waiting
-            .get(index)
-            .is_some_and(|it| !matches!(it.state, ReplyState::InBundle(_) | ReplyState::Held))
+        self.waiting.get(index).is_some_and(|it| !matches!(it.state, ReplyState::InBundle(_)))
     }
 
     /// Gives the deferred reply at `index` a stopwatch, unless it has one.
@@ -273,13 +245,6 @@ impl Replies {
     /// because its outcome is unknown, that error replaces the write's reply.
     pub(super) async fn await_acks(&mut self, mut of: impl FnMut(&PendingWrite) -> Option<Bytes>) {
         PendingWrite::await_all(&self.writes, &mut self.ack_alarm).await;
-        while let Some(place) = self.write_places.pop() {
-            let waiting = &mut self.waiting[place];
-            let error = self.writes.pop().and_then(|awaited| of(&awaited));
-            if let Some(text) = error.filter(|_| waiting.wanted) {
-                waiting.state = ReplyState::Done(text);
-            }
-        }
         // Go backwards, so that a replacement does not shift the remaining ranges.
         for (awaited, range) in self.writes.drain(..).zip(self.write_ranges.drain(..)).rev() {
             let Some(text) = of(&awaited).filter(|_| !range.is_empty()) else { continue };
@@ -394,10 +359,7 @@ impl Replies {
                         reply.bytes
                     })
                 }
-                ReplyState::InBundle(_)
-                | ReplyState::Held
-                | ReplyState::Done(_)
-                | ReplyState::Sent(_) => continue,
+                ReplyState::InBundle(_) | ReplyState::Done(_) | ReplyState::Sent(_) => continue,
             };
             if let Some(stopwatch) = self.stopwatches.get_mut(index) {
                 note_poll(stopwatch, polled.is_ready());
@@ -421,7 +383,6 @@ impl Replies {
             ReplyState::Pending(..)
             | ReplyState::Detailed(..)
             | ReplyState::InBundle(_)
-            | ReplyState::Held
             | ReplyState::Sent(_) => None,
         })
     }
@@ -431,10 +392,7 @@ impl Replies {
         let length = |waiting: &DeferredReply| match &waiting.state {
             ReplyState::Done(reply) => reply.len(),
             ReplyState::Sent(length) => *length,
-            ReplyState::Pending(..)
-            | ReplyState::Detailed(..)
-            | ReplyState::InBundle(_)
-            | ReplyState::Held => 0,
+            ReplyState::Pending(..) | ReplyState::Detailed(..) | ReplyState::InBundle(_) => 0,
         };
         self.waiting.iter().map(length).sum()
     }
@@ -453,11 +411,6 @@ impl Replies {
         self.waiting
             .iter()
             .position(|it| !matches!(it.state, ReplyState::Done(_) | ReplyState::Sent(_)))
-    }
-
-    /// Returns whether the first reply that is missing belongs to a held command.
-    pub(super) fn is_held_next(&self) -> bool {
-        self.first_unfinished().is_some_and(|at| matches!(self.waiting[at].state, ReplyState::Held))
     }
 
     /// Returns the deferred replies that can be sent before the end of an unfinished batch.
@@ -574,7 +527,6 @@ impl Replies {
 
         self.writes.clear();
         self.write_ranges.clear();
-        self.write_places.clear();
     }
 }
 
@@ -656,14 +608,15 @@ mod tests {
             replies.ready.push(immediate);
             replies.defer(ReplyState::Done(deferred.into()), true);
         }
-        replies.push_held(false);
+        let position = |index| BundlePosition { bundle: 0, index };
+        replies.push_bundled(position(0), false);
         replies.ready.push(b'c');
-        replies.push_held(true);
+        replies.push_bundled(position(1), true);
         assert_eq!(text(&mut replies.take_sendable()).await, b"a1");
-        assert!(replies.sendable().is_empty() && replies.is_held_next());
-        replies.fill_held(2, StartResult::Done, b"hidden".to_vec());
+        assert!(replies.sendable().is_empty());
+        replies.fill(&mut 0, position(0), BundleReply::Reply("hidden".into()));
         assert_eq!(text(&mut replies.take_sendable()).await, b"b2");
-        replies.fill_held(3, StartResult::Done, b"3".to_vec());
+        replies.fill(&mut 0, position(1), BundleReply::Reply("3".into()));
         assert_eq!(replies.deferred_bytes(), 3);
         assert_eq!(text(&mut replies).await, b"c3");
     }

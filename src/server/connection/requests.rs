@@ -49,6 +49,12 @@ impl ParsedRequest {
         self.request.each_arg(input.get(self.range.clone()).unwrap_or_default())
     }
 
+    /// Returns the number of its arguments, the name included.
+    #[inline]
+    pub(super) fn arg_count(&self) -> usize {
+        self.request.len()
+    }
+
     /// Returns the first key of a command on keys.
     fn first_key<'a>(&'a self, input: &'a [u8]) -> Option<&'a [u8]> {
         let spec = self.spec.filter(|spec| matches!(spec.runs, Runs::Slot | Runs::FanOut(_)))?;

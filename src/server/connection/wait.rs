@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::resp::Args;
-use chickadee_cluster::WavePosition;
+use chickadee_cluster::fits_batch;
 use chickadee_command::{CommandSpec, Flags, Id, Runs};
 use chickadee_system::runtime::tasks::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -24,63 +23,48 @@ use crate::{Backend, Port};
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// At most the earlier commands on its slots, which the cluster layer's `CommandOrder` keeps.
+    /// At most the earlier commands on keys, whose order the cluster layer keeps.
     Slot,
     /// A program or a message, behind which the cluster layer queues it.
     Backlog,
-    /// The writes of the earlier waves. It is held, and the requests behind it go on.
-    Wave,
+
     /// All replies in flight, after its pause or its prerequisite.
     Replies,
     /// The write of all earlier replies to the client.
     Output,
-    /// The next read-ahead, because its wave depends on the request behind it.
-    NextReadAhead,
 }
 
 impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
     /// Chooses the wait after which a request can neither observe, nor reveal to other clients,
     /// that an earlier request has not finished.
     ///
-    /// The request is at index `at` of the read-ahead, and `is_delayed` says that it is paused or
-    /// has a prerequisite. Also returns its position among the waves.
+    /// `is_delayed` says that the request is paused or has a prerequisite.
     #[inline]
     pub(super) fn choose_wait(
         &self,
-        ahead: &[ParsedRequest],
-        at: usize,
+        request: &ParsedRequest,
         class: RequestClass,
         is_delayed: bool,
-    ) -> (Wait, WavePosition) {
-        let request = &ahead[at];
+    ) -> Wait {
         let Self { barrier, replies, .. } = self;
         let awaits_replies = !replies.are_all_immediate();
-        let position = barrier.position(&ahead[at..], class, &self.io.input, self.readings.now);
-        // A backlog orders its deletions itself.
-        let needs_wave = position.wave > 0 && !self.shared.has_backlog();
         let is_first = || !awaits_replies && replies.ready.is_empty();
-        let args = || request.args(&self.io.input);
-        let wait = match (request.spec, class) {
+        match (request.spec, class) {
             // Earlier requests may hold the memory that this one needs. And their replies must not
             // be delayed for as long as this one blocks.
             _ if (is_delayed || self.may_block(request)) && !is_first() => Wait::Output,
-            _ if needs_wave && at + 1 == READ_AHEAD_MAX => Wait::NextReadAhead,
+
             _ if is_delayed => Wait::Replies,
             (None, _) | (_, RequestClass::Immediate | RequestClass::Subscription) => Wait::Slot,
-            (Some(spec), _) if barrier.conflicts_with(spec, class, args, awaits_replies) => {
-                Wait::Replies
-            }
+            (Some(spec), _) if barrier.conflicts_with(spec, class, awaits_replies) => Wait::Replies,
             _ if awaits_replies
                 && (class != RequestClass::Command || !barrier.has_only_commands()) =>
             {
                 let fits = barrier.admits_to_backlog(class) && self.shared.has_backlog();
                 if fits && suits_backlog(&self.session) { Wait::Backlog } else { Wait::Replies }
             }
-            _ if !needs_wave => Wait::Slot,
-            _ if barrier.can_hold(request) => Wait::Wave,
-            _ => Wait::Replies,
-        };
-        (wait, if wait == Wait::Wave { position } else { position.in_first_wave() })
+            _ => Wait::Slot,
+        }
     }
 
     /// Classifies a request. One that is unknown, or only queued, is answered at once.
@@ -88,7 +72,15 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
     pub(super) fn class_of(&self, request: &ParsedRequest) -> RequestClass {
         let classify = |spec| RequestClass::of(spec, self.port, || request.args(&self.io.input));
         let spec = request.spec.filter(|spec| !self.session.is_queueing(spec));
-        spec.map_or(RequestClass::Immediate, classify)
+        match spec.map_or(RequestClass::Immediate, classify) {
+            RequestClass::Command
+                if !fits_batch(request.arg_count(), request.range.len())
+                    && self.port == Port::Client =>
+            {
+                RequestClass::Global
+            }
+            class => class,
+        }
     }
 
     /// Waits for the end of a pause, for a request's prerequisite, and for all earlier replies.

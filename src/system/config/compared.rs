@@ -52,7 +52,7 @@ mod tests {
                 "4 client.notify_keyspace_events=",
                 "5 client.max_value_size=64MiB",
                 "12 client.databases=16",
-                "13 client.ordered_writes=false",
+                "13 client.ordered_writes=true",
                 "6 client.cluster_events=all",
                 "7 sentinel.name=",
                 "8 admin.metric_prefixes=",

@@ -460,6 +460,8 @@ pub struct ClientConfig {
     pub op_timeout: Duration,
     /// `client.reads`.
     pub reads: ReadPolicy,
+    /// `client.library_reads`.
+    pub library_reads: ReadPolicy,
     /// `client.password_file`.
     pub password_file: Option<PathBuf>,
     /// `client.acl_file`.

@@ -672,13 +672,24 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "client.reads",
         kind: Kind::Choice(&["nearest", "primary"]),
-        default: "nearest",
-        doc: "The copy that answers a read.",
+        default: "primary",
+        doc: "The copy that answers a client's read.",
         more: "`nearest` is this node's copy, else one in its zone, else the primary. A replica \
                answers only under a lease, so it misses no acknowledged write. That needs a \
-               `cluster.acks` that covers all copies.",
+               `cluster.acks` that covers all copies. But it can show a pipeline out of order, or \
+               a part of an `MSET`. `READONLY` chooses `nearest` for one connection.",
         put: |c, v| c.client.reads = chosen(&READS, v),
         get: |c| word(&READS, c.client.reads),
+        ..BLANK
+    },
+    Setting {
+        key: "client.library_reads",
+        kind: Kind::Choice(&["nearest", "primary"]),
+        default: "nearest",
+        doc: "The copy that answers a read of a program that embeds the node.",
+        more: "The values are those of `client.reads`.",
+        put: |c, v| c.client.library_reads = chosen(&READS, v),
+        get: |c| word(&READS, c.client.library_reads),
         ..BLANK
     },
     Setting {
@@ -815,12 +826,13 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "client.ordered_writes",
         kind: Kind::Switch,
-        default: "false",
+        default: "true",
         change: Change::Reload,
         compared_as: Some(13),
-        doc: "Whether other clients see all pipelined writes of a connection in its order.",
-        more: "A pipeline that writes to several slots then runs as a transaction, or one write \
-               after the other. It takes several times the round trips and the CPU time.",
+        doc: "Whether the pipelined reads and writes of a connection take effect in its order.",
+        more: "With `false`, only the commands on one slot keep their order, as on the cluster \
+               port. A pipeline then saves a round trip between the nodes, and some CPU time. \
+               Commands stay atomic.",
         put: |c, v| c.client.ordered_writes = v.switch(),
         get: |c| Value::Switch(c.client.ordered_writes),
         ..BLANK

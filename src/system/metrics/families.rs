@@ -708,9 +708,9 @@ family! {
              collection."
             reruns;
         }
-        Counter "chickadee_transaction_splits_total" {
-            "Times that a `MULTI` or a script committed a part of its writes before its end."
-            splits;
+        Counter "chickadee_pipeline_cuts_total" {
+            "Times that a pipeline or a command on many keys had to start again at a command."
+            cuts;
         }
         Counter "chickadee_transaction_recoveries_total" {
             "Transactions without a coordinator that this node has resolved, by outcome."

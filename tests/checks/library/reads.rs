@@ -47,7 +47,7 @@ async fn the_own_replica_answers_on_any_thread_and_misses_no_write() -> TestResu
 #[tokio::test]
 async fn only_primaries_answer_if_the_settings_say_so() -> TestResult {
     let mut config = service()?;
-    config.client.reads = ReadPolicy::Primary;
+    config.client.library_reads = ReadPolicy::Primary;
     let (writer, reader) = pair(config).await?;
     let keys = filled(&writer).await?;
     let values: Vec<_> = keys.iter().map(|key| Some(key.clone().into())).collect();

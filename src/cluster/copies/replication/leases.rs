@@ -8,8 +8,7 @@
 //! dirty, and whose whole replica set is active and answers. It records the lease with a margin of
 //! 25 ms.
 //!
-//! It delays whatever else shows a held write: replies, the values of locked keys, key events, and
-//! a script's messages. Only a plain read of the primary's own client does not wait.
+//! Whatever else shows a held write is delayed too: key events here, and the rest by `release`.
 //!
 //! | event | result |
 //! |---|---|
@@ -22,7 +21,7 @@
 //!
 //! A replica that misses a write usually cannot be told so. So the write outwaits the lease, which
 //! is shorter than the detection of the failure. The price: ten calls a second between two nodes
-//! while reads flow, and a proxied read waits for a write in flight on its slot.
+//! while reads flow.
 //!
 //! *Rejected:* reads without a lease, which are too weak for a default. A version in every reply,
 //! which each connection would have to keep for each slot.
@@ -38,26 +37,20 @@ use chickadee_system::runtime::tasks::lock;
 use futures_util::future::join_all;
 
 use super::Replication;
-use crate::fault_injection::Rule;
+
 use crate::limits::{READ_LEASE, READ_LEASE_MARGIN};
 use crate::peers::link::Link;
-use crate::peers::link::quorum::{AckCounter, PendingWrite};
+use crate::peers::link::quorum::AckCounter;
 use crate::view::View;
 
 /// The leases that this node has granted.
 #[derive(Default)]
 pub(super) struct GrantedLeases {
-    /// Allocated with the first lease.
-    slots: OnceLock<Box<[LeasedSlot]>>,
+    /// The end of each slot's leases in microseconds of the monotonic clock, or 0 once it is known
+    /// to have passed. Allocated with the first lease.
+    slots: OnceLock<Box<[AtomicU64]>>,
     /// The end of each holder's last lease.
     holders: Mutex<BTreeMap<NodeId, Instant>>,
-}
-
-#[derive(Default)]
-struct LeasedSlot {
-    /// The end in microseconds of the monotonic clock, or 0 once it is known to have passed.
-    end: AtomicU64,
-    last_write: Mutex<Option<Arc<AckCounter>>>,
 }
 
 impl Replication {
@@ -114,9 +107,9 @@ impl Replication {
         drop(holders);
         let end = u64::try_from(end.since_origin().as_micros()).unwrap_or(u64::MAX);
         let all =
-            self.leases.slots.get_or_init(|| Slot::all().map(|_| LeasedSlot::default()).collect());
+            self.leases.slots.get_or_init(|| Slot::all().map(|_| AtomicU64::new(0)).collect());
         for slot in slots.iter() {
-            all[slot.index()].end.fetch_max(end, Ordering::SeqCst);
+            all[slot.index()].fetch_max(end, Ordering::SeqCst);
         }
     }
 
@@ -134,51 +127,23 @@ impl Replication {
     }
 
     #[inline]
-    fn leased_slot(&self, slot: Slot) -> Option<&LeasedSlot> {
-        self.leases.slots.get()?.get(slot.index())
+    fn lease_end(&self, slot: Slot) -> Option<Instant> {
+        self.pending_end(self.leases.slots.get()?.get(slot.index())?)
     }
 
     /// Returns whether a replica may read a slot under a lease from this node.
     pub(crate) fn is_leased(&self, slot: Slot) -> bool {
-        self.leased_slot(slot).is_some_and(|it| self.pending_end(&it.end).is_some())
+        self.lease_end(slot).is_some()
     }
 
     /// Holds the reply to a write if its slot is leased, and returns whether it is. Called under
     /// the slot's shard lock.
     #[inline]
     pub(super) fn hold_for_leases(&self, view: &View, slot: Slot, acks: &Arc<AckCounter>) -> bool {
-        if let Some(leased) = self.leased_slot(slot)
-            && let Some(end) = self.pending_end(&leased.end)
-        {
-            let is_struck = view.replica_set(slot).any(|placed| !placed.holds(slot));
-            acks.hold_until(self.context.clock.timer(end), is_struck);
-            *lock(&leased.last_write) = Some(Arc::clone(acks));
-            return true;
-        }
-        false
-    }
-
-    /// Returns the wait before a reply or a message that shows a slot's data may be sent. `own` is
-    /// the write that it reports, whose verdict includes the leases and the earlier writes.
-    #[inline]
-    pub(crate) fn release(&self, slot: Slot, own: Option<PendingWrite>) -> Option<PendingWrite> {
-        own.or_else(|| self.held_write(slot))
-    }
-
-    /// Returns the wait for a slot's last write, if a replica may still read the value before it.
-    /// Without that wait, the client's next read could go back.
-    #[inline]
-    fn held_write(&self, slot: Slot) -> Option<PendingWrite> {
-        let leased = self.leased_slot(slot).filter(|_| !Rule::HeldReads.is_broken())?;
-        let mut last = lock(&leased.last_write);
-        let clock = &self.context.clock;
-        let observer = last.as_ref()?.observer(clock.timer(clock.now()));
-        if observer.is_none() {
-            *last = None;
-        } else {
-            self.context.view.load().links(slot).for_each(|link| link.hurry(slot));
-        }
-        Some(PendingWrite::new(observer?, READ_LEASE * 2).with_lease(true))
+        let Some(end) = self.lease_end(slot) else { return false };
+        let is_struck = view.replica_set(slot).any(|placed| !placed.holds(slot));
+        acks.hold_until(self.context.clock.timer(end), is_struck);
+        true
     }
 
     /// Waits until no replica can read a value that this node has replaced so far.

@@ -17,6 +17,7 @@
 //! - `chunk_waiters`: writes that wait until a replica has all parts of a large value.
 //! - `receipts`: the records by which a primary knows whether a write has run.
 //! - `leases`: lets replicas serve reads, and holds the writes that they could miss.
+//! - `release`: makes a reply wait until what it shows cannot be lost or outdated.
 //! - `lag`: finds the writes that a peer missed.
 
 pub(crate) mod abridge;
@@ -29,6 +30,7 @@ mod leases;
 mod linger;
 pub(crate) mod queue;
 pub(crate) mod receipts;
+mod release;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -39,6 +41,7 @@ use compression::CompressionPolicy;
 use leases::GrantedLeases;
 
 use crate::context::NodeContext;
+use crate::events::observers::Observers;
 use crate::failover::roles::Roles;
 use crate::peers::link::ToDrive;
 use crate::peers::links::Links;
@@ -59,6 +62,8 @@ pub(crate) struct Replication {
     pub(crate) chunk_waiters: ChunkWaiters,
     compression: CompressionPolicy,
     leases: GrantedLeases,
+    last_writes: release::LastWrites,
+    observers: Arc<Observers>,
     pub(crate) retained: Arc<RetainedValues>,
 }
 
@@ -66,6 +71,7 @@ impl Replication {
     pub(crate) fn new(
         context: &Arc<NodeContext>,
         links: &Arc<Links>,
+        observers: &Arc<Observers>,
         roles: &Arc<Roles>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -77,6 +83,8 @@ impl Replication {
             chunk_waiters: ChunkWaiters::default(),
             compression: CompressionPolicy::default(),
             leases: GrantedLeases::default(),
+            last_writes: release::LastWrites::default(),
+            observers: Arc::clone(observers),
             retained: Arc::default(),
         })
     }

@@ -47,7 +47,7 @@ impl Replication {
         items: &WriteBatch,
         to_drive: &mut ToDrive,
     ) -> Option<PendingWrite> {
-        self.queue_awaited(view, slot, items, false, to_drive)
+        self.behind_invalidations(self.queue_awaited(view, slot, items, false, to_drive))
     }
 
     /// `awaits_repair` says whether the holders must have all earlier writes too.
@@ -86,6 +86,7 @@ impl Replication {
             acks.await_repair();
         }
         let is_leased = self.hold_for_leases(view, slot, &acks);
+        self.last_writes.set(slot, &acks);
         queue_for_holders(
             view,
             OutgoingWriteBatch { slot, write_batch: items, acks: Some(&acks) },

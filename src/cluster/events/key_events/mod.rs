@@ -256,10 +256,11 @@ impl EventReader {
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
+        let has_trackers = self.observers.channels.has_trackers();
         if node == self.context.options.me {
-            return (node, self.own_events(node, from).await);
+            return (node, self.own_events(node, from, has_trackers).await);
         }
-        let request = Request::Events(from).encode();
+        let request = Request::Events(from, has_trackers).encode();
         let answer = self
             .calls
             .peers
@@ -273,13 +274,17 @@ impl EventReader {
         self: &Arc<Self>,
         reader: NodeId,
         from: EventCursor,
+        has_trackers: bool,
     ) -> ServerAnswer {
         let event_reader = Arc::clone(self);
-        ServerAnswer::Later(Box::pin(async move { event_reader.own_events(reader, from).await }))
+        ServerAnswer::Later(Box::pin(async move {
+            event_reader.own_events(reader, from, has_trackers).await
+        }))
     }
 
     /// Returns this node's next events, once a client that reacts to them reads the new values.
-    async fn own_events(&self, reader: NodeId, from: EventCursor) -> Bytes {
+    async fn own_events(&self, reader: NodeId, from: EventCursor, has_trackers: bool) -> Bytes {
+        self.observers.events.confirm(reader, from, has_trackers);
         let events = self.observers.events.new_events(&self.context.clock, reader, from).await;
         self.replication.await_lease_holders().await;
         events
@@ -290,7 +295,6 @@ impl EventLog {
     /// Returns the events after `from` in this node's log, once there are any or the poll times
     /// out.
     async fn new_events(&self, clock: &SharedClock, reader: NodeId, from: EventCursor) -> Bytes {
-        self.confirm(reader, from);
         let _nothing_may_happen = within(LONG_POLL_TIMEOUT, self.wait_for_events(from)).await;
         let EventBatch { next, is_whole, events } = self.read(reader, from, clock.now());
         Response::Events { next, is_whole, events: Raw(&events) }.encode()

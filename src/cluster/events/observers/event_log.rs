@@ -32,7 +32,10 @@ use chickadee_system::runtime::stripe::Striped;
 use chickadee_system::runtime::tasks::lock;
 use tokio::sync::Notify;
 
+use super::delivery_gates::DeliveryGates;
 use crate::limits::{EVENTS_MAX, EVENTS_READ_MAX, EVENTS_STAGED_MAX};
+use crate::peers::link::quorum::AckCounter;
+use std::sync::Arc;
 
 /// How long events are kept after the last request from any reader.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -124,6 +127,7 @@ pub(crate) struct EventLog {
     /// The number of expiries since [`EventLog::take_withheld`] that were not logged, because the
     /// node that was the primary when the key expired may have reported them.
     withheld: AtomicU64,
+    pub(crate) gates: DeliveryGates,
 }
 
 #[derive(Debug)]
@@ -231,6 +235,7 @@ impl EventLog {
             is_continuous: Slot::all().map(|_| AtomicBool::new(false)).collect(),
             reports_from: Slot::all().map(|_| AtomicU64::new(0)).collect(),
             withheld: AtomicU64::new(0),
+            gates: DeliveryGates::default(),
         }
     }
 
@@ -302,9 +307,22 @@ impl EventLog {
         self.is_wanted.store(true, Ordering::SeqCst);
     }
 
-    /// Records that a reader has delivered the events before `next`.
-    pub(crate) fn confirm(&self, reader: NodeId, next: EventCursor) {
+    /// Returns a counter that ends when all caching clients have the events so far; `None` if they
+    /// have them.
+    #[inline]
+    pub(crate) fn gate(&self) -> Option<Arc<AckCounter>> {
+        self.gates.is_used().then(|| self.gates.at(self.next_offset.load(Ordering::SeqCst)))?
+    }
+
+    /// Records that a reader has delivered the events before `next`, and whether its clients cache
+    /// keys.
+    pub(crate) fn confirm(&self, reader: NodeId, next: EventCursor, has_trackers: bool) {
         let mut log = self.current();
+        // A reader that has missed events invalidates all keys.
+        let unread = next.position.checked_sub(log.dropped).filter(|_| log.number == next.log);
+        let unread = unread.and_then(|index| log.events.get(usize::try_from(index).ok()?));
+        let delivered = unread.map_or(log.added, |entry| entry.offset);
+        self.gates.note_reader(reader, has_trackers.then_some(delivered), log.added);
         if log.number == next.log
             && let Some(reader) = log.readers.get_mut(&reader)
         {
@@ -317,6 +335,7 @@ impl EventLog {
     /// Records that a node has stopped reading.
     pub(crate) fn forget_reader(&self, reader: NodeId) {
         self.current().readers.remove(&reader);
+        self.gates.note_reader(reader, None, 0);
         self.confirmed.notify_waiters();
     }
 
@@ -453,7 +472,10 @@ impl EventLog {
             return;
         }
         let mut log = self.current();
-        log.readers.retain(|_, reader| now.saturating_since(reader.last_read) < IDLE_TIMEOUT);
+        let is_idle = |reader: &ReaderState| now.saturating_since(reader.last_read) >= IDLE_TIMEOUT;
+        for (node, _) in log.readers.extract_if(.., |_, reader| is_idle(reader)) {
+            self.gates.note_reader(node, None, 0);
+        }
         if now.saturating_since(log.last_read) >= IDLE_TIMEOUT {
             self.is_wanted.store(false, Ordering::SeqCst);
             log.number = log.number.wrapping_add(NUMBER_STEP);

@@ -1,6 +1,8 @@
 //! The parts of a node that are told when a key changes. They call no other subsystem.
 //!
 //! - `event_log`: keyspace events, until the nodes have collected them.
+//! - `delivery_gates`: the writes that wait until caching clients have their events.
+//! - `change_times`: the time at which each key last changed.
 //! - `event_handover`: the expiry events of a slot that changes its primary.
 //! - `wait_queues`: the clients that are blocked on a key.
 //! - `awaited_keys`: the filter that keeps other writes away from those queues.
@@ -9,6 +11,8 @@
 //! - `removals`: the counts of expired and evicted entries.
 
 mod awaited_keys;
+mod change_times;
+mod delivery_gates;
 pub(crate) mod event_handover;
 pub(crate) mod event_log;
 pub(crate) mod field_expiry;
@@ -43,6 +47,7 @@ pub(crate) type ClientService =
 pub(crate) struct Observers {
     /// The events of keys of which this node is the primary.
     pub(crate) events: EventLog,
+    pub(crate) changes: change_times::ChangeTimes,
     pub(crate) expiry_pauses: ExpiryPauses,
     /// The clients that are blocked on keys of which this node is the primary.
     pub(crate) waits: Arc<WaitQueues>,
@@ -64,6 +69,7 @@ impl Observers {
     pub(crate) fn new(context: &NodeContext) -> Arc<Self> {
         Arc::new(Self {
             events: EventLog::new(context.options.generation, context.clock.now()),
+            changes: change_times::ChangeTimes::default(),
             expiry_pauses: ExpiryPauses::default(),
             waits: WaitQueues::new(Arc::clone(&context.clock)),
             blocked: WaiterSets::default(),

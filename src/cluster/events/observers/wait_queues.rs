@@ -6,9 +6,9 @@
 //! when the previous one has taken an item, has left, or has not run its command within 100 ms. A
 //! waiter that finds no data returns to its place in the queue.
 //!
-//! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a
-//! non-blocking pop waits, so that it does not take the waiter's item. It waits in the slot's queue
-//! for key locks.
+//! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a command
+//! that could remove or show the waiter's item waits, in the slot's queue for key locks. A stream
+//! reader holds up only writes.
 //!
 //! A coordinator queues only the first of its clients that wait for the same keys (see
 //! `waiter_sets`), and queues the next one during the turn of the first.
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::{Instant, Kind, NodeId, Slot};
-use chickadee_command::blocking;
+use chickadee_command::blocking::{self, TOLERATES_ALL};
 use chickadee_peer::wire::message::Ticket;
 use chickadee_system::runtime::clock::SharedClock;
 use chickadee_system::runtime::tasks::lock;
@@ -122,18 +122,36 @@ struct Queues {
 struct Queue {
     waiting: BTreeSet<Ticket>,
     /// The waiter that was woken and has not run yet.
-    woken: Option<Turn>,
+    woken: Option<Ticket>,
+    /// The woken waiters that only read, and have not run yet.
+    readers: SmallVec<[Ticket; 1]>,
+    /// The number of the key's changes since the oldest of those was woken, that one included.
+    changes: u8,
+    /// Dropped when a turn ends. That wakes a task, which resumes the commands that were queued
+    /// during the turn.
+    end: Option<oneshot::Sender<()>>,
     /// Whether the key had data for these waiters after its last change.
     has_data: bool,
 }
 
-/// The time between a waiter's wake-up and its command.
-#[derive(Debug)]
-struct Turn {
-    ticket: Ticket,
-    /// Dropped when the turn ends. That wakes a task, which resumes the pops that were queued
-    /// during the turn.
-    end: Option<oneshot::Sender<()>>,
+impl Queue {
+    /// Ends the turn of a waiter, and returns whether it had one.
+    fn end_turn(&mut self, ticket: Ticket) -> bool {
+        let count = self.readers.len();
+        self.readers.retain(|reader| *reader != ticket);
+        let had_turn = self.woken.take_if(|it| *it == ticket).is_some();
+        if had_turn || count > 0 && self.readers.is_empty() {
+            self.end = None;
+        }
+        had_turn
+    }
+
+    /// Returns whether a command has to wait for a woken waiter.
+    fn holds_up(&self, is_write: bool, tolerance: u8) -> bool {
+        let has_turn =
+            self.woken.is_some() && self.has_data || is_write && !self.readers.is_empty();
+        has_turn && tolerance <= self.changes
+    }
 }
 
 /// A waiter's handle. If it is dropped before the wake-up is received, the waiter is removed from
@@ -201,7 +219,10 @@ impl WaitQueues {
         for (name, has_data) in wanted.queues.iter().zip(has_data) {
             let queue = queues.queue_named(name);
             queue.waiting.insert(ticket);
-            queue.woken.take_if(|turn| turn.ticket == ticket);
+            // A reader joins again before it has run.
+            if name.takes_turns() {
+                queue.end_turn(ticket);
+            }
             queue.has_data = *has_data;
             ready.extend(has_data.then(|| name.clone()));
         }
@@ -228,8 +249,9 @@ impl WaitQueues {
         let mut names: SmallVec<[QueueName; 1]> = SmallVec::new();
         let mut orphaned: SmallVec<[Ticket; 1]> = SmallVec::new();
         for (name, queue) in about {
-            if is_taken {
-                queue.woken = None;
+            queue.changes = queue.changes.saturating_add(1).min(TOLERATES_ALL - 1);
+            if let Some(ticket) = queue.woken.filter(|_| is_taken) {
+                queue.end_turn(ticket);
             }
             queue.has_data =
                 (name.kind.is_none() || current == name.kind) && !Rule::WakeBlocked.is_broken();
@@ -250,18 +272,20 @@ impl WaitQueues {
         self.update_counts(&mut queues);
     }
 
-    /// Returns whether a woken waiter is about to take an item of a stored key.
-    pub(crate) fn has_turn(&self, key: &[u8]) -> bool {
-        self.may_be_awaited(key) && lock(&self.queues).turn_at(key).is_some()
+    /// Returns whether a command on a stored key has to wait for a woken waiter. `tolerance` is the
+    /// command's [`blocking::tolerance`].
+    pub(crate) fn has_turn(&self, key: &[u8], is_write: bool, tolerance: u8) -> bool {
+        self.may_be_awaited(key)
+            && lock(&self.queues).of_key(key).any(|queue| queue.holds_up(is_write, tolerance))
     }
 
-    /// Returns a receiver that resolves when the current turn at a stored key ends. Returns `None`
-    /// if there is no turn, or if its receiver is already taken.
+    /// Returns a receiver that resolves when a current turn at a stored key ends. Returns `None` if
+    /// there is no turn, or if its receiver is already taken.
     pub(crate) fn end_of_turn(&self, key: &[u8]) -> Option<oneshot::Receiver<()>> {
         let mut queues = lock(&self.queues);
-        let turn = queues.turn_at(key).filter(|turn| turn.end.is_none())?;
+        let queue = queues.of_key(key).find(|it| it.holds_up(true, 0) && it.end.is_none())?;
         let (sender, receiver) = oneshot::channel();
-        turn.end = Some(sender);
+        queue.end = Some(sender);
         Some(receiver)
     }
 
@@ -346,12 +370,11 @@ impl Queues {
         })
     }
 
-    /// Returns the turn of a woken waiter at a stored key, if the key has data of the type that the
-    /// waiter needs.
-    fn turn_at(&mut self, key: &[u8]) -> Option<&mut Turn> {
+    /// Returns the queues of a stored key.
+    fn of_key<'q>(&'q mut self, key: &'q [u8]) -> impl Iterator<Item = &'q mut Queue> {
         let first = QueueName { key: key.into(), kind: None, group: Arc::default() };
-        let about = self.by_name.range_mut(first..).take_while(|(name, _)| *name.key == *key);
-        about.filter(|(_, queue)| queue.has_data).find_map(|(_, queue)| queue.woken.as_mut())
+        let about = self.by_name.range_mut(first..).take_while(move |(name, _)| *name.key == *key);
+        about.map(|(_, queue)| queue)
     }
 
     /// Removes a waiter from all queues.
@@ -383,12 +406,19 @@ impl Queues {
         while let Some(queue) = self.by_name.get(name).filter(is_due)
             && let Some(ticket) = queue.waiting.first().copied()
         {
-            if self.wake((slot, ticket), WakeReason::DataReady) && name.takes_turns() {
-                let queue = self.queue_named(name);
-                queue.woken = Some(Turn { ticket, end: None });
-                queue.has_data = true;
-                self.woken.push_back((now, (slot, ticket), name.clone()));
-                return;
+            if !self.wake((slot, ticket), WakeReason::DataReady) || name.kind.is_none() {
+                continue;
+            }
+            self.woken.push_back((now, (slot, ticket), name.clone()));
+            let queue = self.queue_named(name);
+            queue.has_data = true;
+            if queue.readers.is_empty() {
+                queue.changes = 1;
+            }
+            if name.takes_turns() {
+                queue.woken = Some(ticket);
+            } else {
+                queue.readers.push(ticket);
             }
         }
     }
@@ -396,7 +426,7 @@ impl Queues {
     /// If it is this waiter's turn in the queue, ends that turn and wakes the next waiter.
     fn give_up(&mut self, name: &QueueName, ticket: Ticket, now: Instant) {
         let Some(queue) = self.by_name.get_mut(name) else { return };
-        if queue.woken.take_if(|turn| turn.ticket == ticket).is_some() {
+        if queue.end_turn(ticket) {
             self.wake_next(name, now);
         }
         self.remove_if_empty(name);
@@ -404,7 +434,9 @@ impl Queues {
 
     /// Removes a queue if it is empty.
     fn remove_if_empty(&mut self, name: &QueueName) {
-        let is_over = |queue: &Queue| queue.waiting.is_empty() && queue.woken.is_none();
+        let is_over = |queue: &Queue| {
+            queue.waiting.is_empty() && queue.woken.is_none() && queue.readers.is_empty()
+        };
         if self.by_name.get(name).is_some_and(is_over) {
             self.by_name.remove(name);
             self.changes.note_removed(&name.key);
@@ -620,7 +652,7 @@ mod tests {
             keyspace.begins(Id::Set);
             keyspace.set(b"{x}b", b"value", None);
             waits.key_removed(&stored("b"));
-            assert!(!waits.has_turn(&stored("b")));
+            assert!(!waits.has_turn(&stored("b"), true, 0));
         });
     }
 

@@ -365,7 +365,9 @@ impl SlotExecutor {
             let written = writes.iter().flat_map(|writes| &writes.keys);
             let written = written.map(|it| (it.key.0.get(1..).unwrap_or_default(), Access::Write));
             let keys = reads.iter().map(|(key, _)| (key.name(), Access::Read)).chain(written);
-            if let Some(obstacle) = self.primary.obstacle_for(&mut shard, spec, slot_op, || keys) {
+            if let Some(obstacle) =
+                self.primary.obstacle_for(&mut shard, spec, slot_op, None, || keys)
+            {
                 return Some(Ok(obstacle));
             }
             let is_unchanged = |(key, seen): &(Key, WatchedState)| {

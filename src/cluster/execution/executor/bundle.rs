@@ -6,12 +6,13 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use chickadee_base::limits::{LANE_PAYLOAD_MAX, READ_AHEAD_MAX};
 use chickadee_base::resp::Proto;
-use chickadee_base::types::{Slot, WallMillis, WriteId};
+use chickadee_base::types::{Instant, Slot, WallMillis, WriteId};
 use chickadee_command::table::parse;
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::bundle::{parts, put, put_run_time};
 use chickadee_peer::wire::envelope::{Envelope, REPLY, RESPONSE, add_details};
 use chickadee_peer::wire::key_list::KeyList;
+use chickadee_peer::wire::leg::{Leg, LegKind, LegSummary, ReservationId};
 use chickadee_peer::wire::message::{BundleReceipts, HEAD_MAX, Response};
 use chickadee_peer::wire::operation::{ReceiptRequest, ReplyDetails};
 use chickadee_store::{Access, KeyPlace};
@@ -21,8 +22,10 @@ use smallvec::SmallVec;
 use super::SlotExecutor;
 use crate::execution::primary::execute::Disposition;
 use crate::limits::BUNDLE_ANSWER_RESERVED_MAX;
-use crate::peers::link::quorum::{PendingWrite, Verdict, polled_acknowledgements};
-use crate::routing::call::bundle::{INITIAL_CAPACITY, may_be_bundled};
+use crate::peers::link::quorum::{
+    PendingWrite, Verdict, acknowledgements, polled_acknowledgements,
+};
+use crate::routing::call::bundle::{INITIAL_CAPACITY, may_be_batched};
 use crate::routing::call::operation::{ExecutionResult, Operation};
 use crate::routing::call::outcome::unknown_outcome;
 use crate::routing::call::proto_of;
@@ -42,6 +45,25 @@ pub(crate) struct BundleAnswer {
     /// For each write in `written`, its position in the bundle and the protocol of its reply.
     numbers: SmallVec<[(usize, Proto); 1]>,
     has_receipts: bool,
+    /// Whether this node is the coordinator, and so cannot repeat the operations.
+    is_own: bool,
+    /// The position of the first operation that was not executed.
+    first_refused: Option<usize>,
+}
+
+/// The position in a bundle of a wait that belongs to no operation.
+const NO_OPERATION: usize = usize::MAX;
+
+/// The state of a leg while its operations run.
+pub(super) struct LegProgress {
+    kind: LegKind,
+    reservation: Option<ReservationId>,
+    /// The time at which its operations began, if they are timed.
+    began: Option<Instant>,
+    /// The encoded ages of those operations.
+    pub(super) ages: Vec<u8>,
+    /// The slots in which an operation was refused, once the leg has ended.
+    pub(super) refused: Vec<Slot>,
 }
 
 /// The state that the bundles of one lane share.
@@ -69,6 +91,7 @@ pub(crate) struct BundleReadings {
 struct Progress<'r> {
     receipts: Option<&'r BundleReceipts>,
     lane: &'r mut LaneBundles,
+    leg: Option<&'r mut LegProgress>,
     /// The position of the next operation.
     number: usize,
     /// The encoded run times of the slow operations.
@@ -83,11 +106,8 @@ impl SlotExecutor {
         receipts: Option<&BundleReceipts>,
         lane: &mut LaneBundles,
     ) -> BundleAnswer {
-        let mut out = PooledBuffer::with_capacity(INITIAL_CAPACITY);
-        out.extend_from_slice(&[0; HEAD_MAX]);
-        let mut answering =
-            BundleAnswer { out, has_receipts: receipts.is_some(), ..BundleAnswer::default() };
-        let mut progress = Progress { receipts, lane, number: 0, run_times: Vec::new() };
+        let mut answering = BundleAnswer::new(receipts.is_some(), false);
+        let mut progress = Progress { receipts, lane, leg: None, number: 0, run_times: Vec::new() };
         let mut runs = parts(bundle);
         if let (Some(only), None) = (runs.next(), runs.next()) {
             let mut only = [Envelope::of_part(only)];
@@ -103,6 +123,49 @@ impl SlotExecutor {
         }
         self.primary.peer_operations.add(progress.number);
         answering
+    }
+
+    /// Executes the operations of a leg. Their parts are always followed by that of the run times.
+    pub(super) fn run_operations(
+        self: &Arc<Self>,
+        leg: &Leg<'_>,
+        answer: &mut BundleAnswer,
+    ) -> LegProgress {
+        let Leg { kind, reservation, .. } = *leg;
+        let began = (kind == LegKind::Timed).then(|| self.context.clock.now());
+        let mut state =
+            LegProgress { kind, reservation, began, ages: Vec::new(), refused: Vec::new() };
+        let lane = &mut LaneBundles::default();
+        let receipts = leg.receipts.as_ref();
+        let mut progress =
+            Progress { receipts, lane, leg: Some(&mut state), number: 0, run_times: Vec::new() };
+        if !leg.operations.0.is_empty() {
+            self.execute_prefetched(leg.operations.0, &mut progress, answer);
+        }
+        put(&mut answer.out, |out| out.extend_from_slice(&progress.run_times));
+        if !answer.is_own {
+            self.primary.peer_operations.add(progress.number);
+        }
+        LegProgress { refused: std::mem::take(&mut lane.refused), ..state }
+    }
+
+    /// Returns the microseconds from the last change of an operation's keys until `since`.
+    #[inline]
+    fn age_of(
+        &self,
+        Envelope { spec, slot_op, .. }: &Envelope<'_>,
+        place: Option<&KeyPlace>,
+        since: Instant,
+    ) -> u32 {
+        let age = |place: &KeyPlace| {
+            self.observers.changes.age(place.hash(), since, &*self.context.clock)
+        };
+        if let Some(place) = place.filter(|_| parse::has_one_key(spec) || slot_op.args.len() == 2) {
+            return age(place);
+        }
+        let places = parse::keys(spec, &slot_op.args)
+            .map(|name| self.context.store.place_in(slot_op.slot, slot_op.db, name));
+        places.map(|place| age(&place)).min().unwrap_or(u32::MAX)
     }
 
     #[inline]
@@ -218,9 +281,20 @@ impl SlotExecutor {
         if let Some((envelope, receipts)) = one.as_mut().zip(progress.receipts) {
             envelope.context.receipt = receipt_request(receipts, number);
         }
+        if let Some((envelope, leg)) = one.as_mut().zip(progress.leg.as_ref()) {
+            envelope.context.reservation = leg.reservation;
+        }
         self.execute_part(*now, one.as_deref(), place, progress, answering);
         if let Some(envelope) = one {
-            let ended = self.log_if_slow(envelope, *began);
+            if let Some(LegProgress { began: Some(since), ages, .. }) = &mut progress.leg {
+                ages.extend_from_slice(&self.age_of(envelope, place, *since).to_le_bytes());
+            }
+            // The coordinator logs the run times of its own operations.
+            let ended = if answering.is_own {
+                self.context.clock.roughly()
+            } else {
+                self.log_if_slow(envelope, *began)
+            };
             if ended != *began {
                 put_run_time(&mut progress.run_times, number, ended.saturating_sub(*began));
                 *began = ended;
@@ -240,11 +314,12 @@ impl SlotExecutor {
         progress: &mut Progress<'_>,
         answering: &mut BundleAnswer,
     ) {
-        let BundleAnswer { out, permits, written, numbers, .. } = answering;
+        let BundleAnswer { out, permits, written, numbers, first_refused, .. } = answering;
         let refused = &mut progress.lane.refused;
+        let leg = progress.leg.as_ref().map(|leg| leg.kind);
         let mut permit = None;
         put(out, |out| {
-            let Some(envelope) = one.filter(|one| may_be_bundled(one.spec)) else {
+            let Some(envelope) = one.filter(|one| may_be_batched(one.spec)) else {
                 out.push(RESPONSE);
                 return out.extend_from_slice(&Response::Unsupported.encode());
             };
@@ -252,7 +327,10 @@ impl SlotExecutor {
             out.push(REPLY);
             let Envelope { spec, slot_op, context, .. } = envelope;
             let operation = Operation { spec, slot_op, context, now, place };
-            let executed = if refused.contains(&slot_op.slot) {
+            let is_stopped = !refused.is_empty()
+                && (leg.is_some_and(|it| it != LegKind::Reserved)
+                    || refused.contains(&slot_op.slot));
+            let executed = if is_stopped {
                 ExecutionResult::MemoryBusy
             } else if envelope.wants_details() {
                 let mut details = ReplyDetails::default();
@@ -270,14 +348,16 @@ impl SlotExecutor {
                     return numbers.push((progress.number, proto_of(slot_op)));
                 }
                 Disposition::Refuse(response) => *response,
+                Disposition::Park if leg.is_some() => Response::Locked,
                 Disposition::Park => {
                     let ticket = self.issue_ticket(|| self.park_command(&parked(envelope)));
                     ticket.map_or(Response::MemoryBusy, Response::Parked)
                 }
             };
-            if matches!(response, Response::MemoryBusy) && !refused.contains(&slot_op.slot) {
+            if !is_stopped && (leg.is_some() || matches!(response, Response::MemoryBusy)) {
                 refused.push(slot_op.slot);
             }
+            first_refused.get_or_insert(progress.number);
             out.truncate(start);
             out.push(RESPONSE);
             out.extend_from_slice(&response.encode());
@@ -303,6 +383,34 @@ fn receipt_request(receipts: &BundleReceipts, position: usize) -> Option<Receipt
 }
 
 impl BundleAnswer {
+    pub(super) fn new(has_receipts: bool, is_own: bool) -> Self {
+        let mut out = PooledBuffer::with_capacity(INITIAL_CAPACITY);
+        out.extend_from_slice(&[0; HEAD_MAX]);
+        Self { out, has_receipts, is_own, ..Self::default() }
+    }
+
+    /// Makes the whole answer wait for a write of another request.
+    pub(super) fn wait_for(&mut self, write: PendingWrite) {
+        self.written.push(write);
+        self.numbers.push((NO_OPERATION, Proto::Resp2));
+    }
+
+    /// Ends the answer to a leg.
+    pub(super) fn put_summary(&mut self, summary: &LegSummary<'_>) {
+        summary.put(&mut self.out);
+    }
+
+    /// Returns the position and the part of the first operation that was not executed.
+    pub(crate) fn first_refusal(&self) -> Option<(usize, &[u8])> {
+        let position = self.first_refused?;
+        parts(&self.out[HEAD_MAX..]).enumerate().nth(position)
+    }
+
+    /// Waits until the answer can be concluded.
+    pub(crate) async fn acknowledged(&self) {
+        acknowledgements(&self.written).await;
+    }
+
     /// Reserves space for `count` more replies of the size of the first, so that long ones are not
     /// copied each time the buffer doubles.
     fn reserve_like_first(&mut self, count: usize) {
@@ -335,13 +443,14 @@ impl BundleAnswer {
     }
 
     /// Returns the answer, after the wait for the acknowledgements.
-    fn conclude(&mut self, executor: &Arc<SlotExecutor>) -> Bytes {
+    pub(crate) fn conclude(&mut self, executor: &Arc<SlotExecutor>) -> Bytes {
         if self.written.iter().all(|awaited| awaited.verdict() == Some(Verdict::Enough)) {
             return self.finish(executor);
         }
         // The other replies may depend on a write that does not survive, so none is sent.
         let may_be_lost = |it: &PendingWrite| matches!(it.verdict(), None | Some(Verdict::Deposed));
-        if self.has_receipts && self.written.iter().any(may_be_lost) {
+        let may_repeat = |it: &&PendingWrite| self.has_receipts || it.is_read() && !self.is_own;
+        if self.written.iter().filter(may_repeat).any(may_be_lost) {
             return Response::Unconfirmed.encode();
         }
         let unknown = |(awaited, (number, proto)): (&PendingWrite, &(usize, _))| {

@@ -54,9 +54,10 @@ impl SlotExecutor {
                 return Some(SlotResponse::Lost);
             }
             // A transaction that already holds locks bypasses the queue, because the queued
-            // requests may be waiting for this very transaction.
+            // requests may be waiting for this very transaction. Under a keyspace lock, only its
+            // holder asks.
             let is_busy = has_intent
-                || !extends && locks.must_queue()
+                || !extends && locks.must_queue() && !self.key_locks.keyspace.is_held()
                 || hashes.iter().any(|key| locks.conflicts(Some(id), *mode, *key));
             if !is_busy {
                 locks.grant(id, *mode, hashes, now);

@@ -7,7 +7,7 @@ use chickadee_store::Shard;
 use chickadee_system::config::AcksShortfall;
 
 use super::SlotExecutor;
-use crate::execution::locks::table::Access;
+use crate::execution::locks::table::{has_intent, lock_hash};
 use crate::fault_injection::Rule;
 use crate::peers::link::ToDrive;
 use crate::peers::link::quorum::PendingWrite;
@@ -43,8 +43,8 @@ impl SlotExecutor {
 
         // An intent names the version of its key, which must therefore stay.
         let is_free = |key: &&Key| {
-            let read = std::iter::once((key.name(), Access::Read));
-            !self.key_locks.is_blocked(shard, slot, read, true)
+            let hash = std::iter::once(lock_hash(&self.context.store, key.name()));
+            !has_intent(&self.context.store, shard, slot, hash)
         };
         let overrules = reply.is_none() && !Rule::LostWritesStayLost.is_broken();
         let keys: Vec<&Key> = keys.iter().filter(|_| overrules).filter(is_free).collect();

@@ -34,7 +34,7 @@ pub(super) struct LockedShards<'s> {
 }
 
 impl<'s> LockedShards<'s> {
-    fn of(store: &'s Store, slots: impl Iterator<Item = Slot>) -> Self {
+    pub(super) fn of(store: &'s Store, slots: impl Iterator<Item = Slot>) -> Self {
         let indexes = slots.fold(0_u64, |bits, slot| bits | (1 << store.shard_index(slot)));
         let mut guards = SmallVec::with_capacity(indexes.count_ones() as usize);
         // The ascending order of the shards prevents deadlocks.

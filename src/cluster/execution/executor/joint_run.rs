@@ -69,12 +69,13 @@ impl Source for JointSource<'_> {
 
 impl JointSource<'_> {
     fn must_wait(&self, shard: &mut Shard, slot: Slot, name: &[u8], access: Access) -> bool {
-        shard.header(slot).is_guarded()
+        self.executor.key_locks.may_block(shard.header(slot))
             && self.executor.key_locks.is_blocked(
                 shard,
                 slot,
                 std::iter::once((name, access)),
                 false,
+                None,
             )
     }
 

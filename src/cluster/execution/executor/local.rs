@@ -14,7 +14,17 @@ use crate::routing::call::{error_reply, hazard, proto_of};
 
 impl SlotExecutor {
     /// Executes an operation at this node, and starts sending its writes to the replicas.
+    #[inline]
     pub(crate) fn execute_locally(
+        &self,
+        operation: Operation<'_, '_>,
+        reply: ReplyTo<'_>,
+    ) -> ExecutionResult {
+        self.release(operation.slot_op.slot, self.execute_unreleased(operation, reply))
+    }
+
+    /// Like [`Self::execute_locally`], without [`Self::release`].
+    pub(crate) fn execute_unreleased(
         &self,
         operation: Operation<'_, '_>,
         mut reply: ReplyTo<'_>,
@@ -30,18 +40,14 @@ impl SlotExecutor {
         if transaction::has_script(spec, &slot_op.args)
             || spec.id == Id::Exec && self.needs_write_buffer(slot_op)
         {
-            return self.release(slot_op.slot, self.run_script(operation, reply));
+            return self.run_script(operation, reply);
         }
-        // A client of this node cannot see a value go back, because it reads the slot only here.
-        let is_local_read = !reply.is_for_peer
-            && !spec.is_write()
-            && (spec.id != Id::Exec || !transaction::writes(spec, &slot_op.args));
         let mut to_drive = ToDrive::new();
         let executed = self.primary.read_or_write(operation, reply, &mut to_drive);
         if !to_drive.is_empty() {
             self.replicator.drive(to_drive);
         }
-        if is_local_read { executed } else { self.release(slot_op.slot, executed) }
+        executed
     }
 
     /// Completes the result of an operation with all that its reply has to wait for.

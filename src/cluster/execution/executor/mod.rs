@@ -1,6 +1,8 @@
 //! Executes all that reaches this node as a primary, and sends the resulting replication.
 //!
 //! - `local`: the entry point of an operation; `proxied` and `bundle` take those of other nodes.
+//! - `leg`, `reservation_review`: the share of a pipeline, with its reservations.
+//! - `joint_keys`: a command on many keys that are all at this node.
 //! - `pending_answer`, `piggyback`: the answers to those nodes, and the records that they carry.
 //! - `script`, `apply`: run a script on a write buffer, and apply its writes.
 //! - `estimate`: tells whether a `MULTI` needs a write buffer too.
@@ -15,13 +17,16 @@ mod estimate;
 mod grant;
 mod inquiry;
 mod joint_commit;
+pub(crate) mod joint_keys;
 mod joint_run;
+mod leg;
 mod local;
 pub(crate) mod participant;
 pub(crate) mod pending_answer;
 pub(crate) mod piggyback;
 pub(crate) mod proxied;
 pub(crate) mod queue;
+mod reservation_review;
 mod script;
 
 use std::sync::Arc;

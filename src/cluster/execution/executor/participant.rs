@@ -136,7 +136,7 @@ impl PendingRound {
     pub(crate) fn may_linger(&self) -> bool {
         self.delivery.is_none()
             && self.responses.iter().all(|response| *response == SlotResponse::Done)
-            && !self.awaited.iter().any(PendingWrite::is_leased)
+            && !self.awaited.iter().any(|write| write.is_leased() || write.is_gated())
             && !self.is_decided()
     }
 

@@ -9,6 +9,7 @@ use chickadee_base::resp::Proto;
 use chickadee_command::Id;
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::envelope::{Envelope, RESPONSE_HEAD};
+use chickadee_peer::wire::message::Response;
 use chickadee_peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
 
 use super::SlotExecutor;
@@ -77,8 +78,7 @@ impl SlotExecutor {
             !is_busy
         };
 
-        let mut reply =
-            ReplyTo { out, grows: Some(&mut grows), details, lent: None, is_for_peer: true };
+        let mut reply = ReplyTo { out, grows: Some(&mut grows), details, lent: None };
         let executed = if operation.context.accepts_replica
             && self.replica_reader.try_read(operation, reply.reborrow())
         {
@@ -143,9 +143,11 @@ impl OperationAnswer {
         let executor = Arc::clone(executor);
         ServerAnswer::Later(Box::pin(async move {
             polled_acknowledgements(std::slice::from_ref(&awaited), &*executor.context.clock).await;
-            unknown_outcome(&executor.context, &awaited, proto).map_or(reply, |error| {
-                encode_error(OperationReply::new(OperationOutcome::Unknown, error))
-            })
+            match unknown_outcome(&executor.context, &awaited, proto) {
+                None => reply,
+                Some(_) if awaited.is_read() => Response::NotPrimary(None).encode(),
+                Some(error) => encode_error(OperationReply::new(OperationOutcome::Unknown, error)),
+            }
         }))
     }
 }

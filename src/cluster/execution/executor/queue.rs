@@ -3,7 +3,7 @@
 //! They wait at the primary, in one queue for each slot. While the queue is not empty every new
 //! request of the slot joins it, which keeps the order of each connection. Two kinds of request
 //! bypass the queue, because the queued ones may be waiting for them: those of a transaction that
-//! already holds locks in the slot, and, while clients are blocked, blocking writes such as
+//! already holds locks in the slot, and, while clients are blocked, blocking commands such as
 //! `BLPOP`. The thread that releases a lock executes the requests at the head of the queue.
 //!
 //! A wait may last longer than a call between two nodes. The primary then answers with a *ticket*,
@@ -15,7 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use chickadee_base::resp::errors;
 use chickadee_base::types::{Key, Slot};
-use chickadee_command::{CommandSpec, blocking};
+use chickadee_command::CommandSpec;
+use chickadee_command::table::parse::keys;
+use chickadee_command::transaction::steps;
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::envelope::Envelope;
 use chickadee_peer::wire::message::{Response, SlotOperation};
@@ -93,7 +95,12 @@ impl SlotExecutor {
         let since = self.context.clock.now();
         let waiter = Waiter { work, since, result, _room: room, _counted: counted };
         self.key_locks.with_locks(&mut self.context.store.lock(slot), slot, |locks| {
-            locks.queue_mut().push_back(waiter);
+            // The other waiters may be waiting for the holder of the keyspace lock.
+            if matches!(waiter.work, Work::Lock(..)) && self.key_locks.keyspace.is_held() {
+                locks.queue_mut().push_front(waiter);
+            } else {
+                locks.queue_mut().push_back(waiter);
+            }
         });
         // The lock may have been released since the request was refused.
         self.drain(slot);
@@ -173,14 +180,17 @@ impl SlotExecutor {
         })))
     }
 
-    /// If the operation is a pop, arranges for the queue to be drained again when the current turn
-    /// at each of its keys ends. A *turn* lasts from the wake-up of a blocked client until that
-    /// client runs its command. The pop waits meanwhile, so that it does not take the client's
-    /// item.
+    /// Arranges for the queue to be drained again when the current turn at each of the operation's
+    /// keys ends. A *turn* lasts from the wake-up of a blocked client until that client runs its
+    /// command.
     fn drain_after_turns(self: &Arc<Self>, spec: &CommandSpec, slot_op: &SlotOperation<'_>) {
         let waits = &self.observers.waits;
-        let keys = blocking::popped_keys(spec, &slot_op.args);
-        for end in keys.filter_map(|name| waits.end_of_turn(Key::new(slot_op.db, name).stored())) {
+        if !waits.has_waiters() {
+            return;
+        }
+        let keys = steps(spec, slot_op.db, &slot_op.args)
+            .flat_map(|step| keys(step.spec, step.args).map(move |name| Key::new(step.db, name)));
+        for end in keys.filter_map(|key| waits.end_of_turn(key.stored())) {
             let executor = Arc::clone(self);
             let slot = slot_op.slot;
             tasks::spawn("lock queue", async move {
@@ -199,7 +209,7 @@ impl SlotExecutor {
         let now = self.context.clock.now();
         let expired =
             self.key_locks.with_locks(&mut self.context.store.lock(slot), slot, |locks| {
-                let script = if locks.has_leases() {
+                let script = if locks.has_leases() || self.key_locks.keyspace.is_held() {
                     self.programs.scripts.time_limit()
                 } else {
                     Duration::ZERO

@@ -42,7 +42,8 @@ impl Source for StoreSource<'_, '_> {
         let Self { executor, spec, slot_op, now, .. } = *self;
         let mut shard = executor.context.store.lock(slot_op.slot);
         let read = || std::iter::once((key.name(), Access::Read));
-        if let Some(obstacle) = executor.primary.obstacle_for(&mut shard, spec, slot_op, read) {
+        if let Some(obstacle) = executor.primary.obstacle_for(&mut shard, spec, slot_op, None, read)
+        {
             self.obstacle = Some(obstacle);
             return None;
         }
@@ -138,7 +139,7 @@ impl SlotExecutor {
             Ok(RunResult::Long | RunResult::Incomplete(_)) => {
                 return Some(ExecutionResult::Long);
             }
-            Ok(RunResult::OutOfScope(_) | RunResult::NeedsHistory) => {
+            Ok(RunResult::OutOfScope(_) | RunResult::NeedsKeyspace(_)) => {
                 out.put(needs_many_slots());
                 return Some(ExecutionResult::Done);
             }

@@ -1,6 +1,8 @@
 //! The key locks and the intent tables of the slots of which this node is the primary.
 //!
 //! - `table`, `waiter`: the locks of each slot, and the requests that wait for them.
+//! - `reservations`: the locks of pipelines and of commands on many keys.
+//! - `keyspace`: the lock of all keys with a prefix.
 //! - `tickets`: the responses that other nodes collect after such a wait.
 //! - `intent_table`, `snapshot_read`: intents and commit records, and the age of their last change.
 //! - `renames`: keeps the values that intents rename.
@@ -9,14 +11,20 @@
 
 mod fetches;
 pub(crate) mod intent_table;
+mod keyspace;
 pub(crate) mod renames;
+pub(crate) mod reservations;
 pub(crate) mod snapshot_read;
 pub(crate) mod table;
 mod tickets;
 mod unacknowledged;
 pub(crate) mod waiter;
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use chickadee_base::types::NodeId;
+use reservations::OpenWaves;
 
 use fetches::LargeFetches;
 use table::LockTable;
@@ -36,6 +44,10 @@ pub(crate) struct KeyLocks {
     pub(crate) fetches: LargeFetches,
     pub(crate) tickets: Tickets,
     pub(crate) unacknowledged: UnacknowledgedSlots,
+    pub(crate) keyspace: keyspace::KeyspaceLock,
+    pub(crate) waves: Arc<OpenWaves>,
+    /// The coordinators that are being asked about their reservations.
+    pub(crate) reviews: Mutex<BTreeSet<NodeId>>,
 }
 
 impl KeyLocks {
@@ -47,6 +59,9 @@ impl KeyLocks {
             fetches: LargeFetches::default(),
             tickets: Tickets::starting_at(origin),
             unacknowledged: UnacknowledgedSlots::default(),
+            keyspace: keyspace::KeyspaceLock::default(),
+            waves: OpenWaves::new(context.options.me, origin),
+            reviews: Mutex::default(),
         })
     }
 }

@@ -15,14 +15,16 @@ use std::thread::ThreadId;
 use std::time::Duration;
 
 use chickadee_base::types::{Instant, Slot, Term};
+use chickadee_peer::wire::leg::ReservationId;
 use chickadee_peer::wire::transaction::{LockMode, TransactionId};
-use chickadee_store::{Shard, Store};
+use chickadee_store::{Shard, SlotHeader, Store};
 use chickadee_system::runtime::tasks::lock;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::reservations::{Reserver, SlotReservations};
 use super::waiter::Waiter;
 use super::{KeyLocks, intent_table};
 use crate::fault_injection::Rule;
@@ -69,6 +71,7 @@ pub(crate) struct SlotLocks<W> {
     /// The term under which the locks were granted.
     term: Term,
     holders: SmallVec<[Holder; 1]>,
+    pub(crate) reservations: SlotReservations,
     queue: VecDeque<W>,
     /// The thread that is draining the queue by executing its first waiter. `must_queue` is false
     /// on that thread, so that the waiter does not queue again.
@@ -98,12 +101,19 @@ impl<W> LockTable<W> {
         Self((0..shards).map(|_| Mutex::default()).collect())
     }
 
-    /// Returns the slots that have locks or waiters, in no particular order.
+    /// Calls `visit` for each slot that has locks or waiters, in no particular order.
+    pub(crate) fn each_slot(&self, mut visit: impl FnMut(Slot, &SlotLocks<W>)) {
+        for slots in &self.0 {
+            lock(slots).iter().for_each(|(slot, locks)| visit(*slot, locks));
+        }
+    }
+
+    /// Returns the slots that have the locks of transactions, or waiters.
     pub(crate) fn slots(&self) -> Vec<Slot> {
         let mut all = Vec::new();
-        for slots in &self.0 {
-            all.extend(lock(slots).iter().map(|(slot, _)| *slot));
-        }
+        self.each_slot(|slot, locks| {
+            all.extend((locks.has_leases() || locks.has_waiters()).then_some(slot));
+        });
         all
     }
 }
@@ -113,6 +123,7 @@ impl<W> SlotLocks<W> {
         Self {
             term,
             holders: SmallVec::new(),
+            reservations: SlotReservations::default(),
             queue: VecDeque::new(),
             drainer: None,
             has_changed: false,
@@ -120,12 +131,37 @@ impl<W> SlotLocks<W> {
     }
 
     fn is_unused(&self) -> bool {
-        self.holders.is_empty() && !self.has_waiters()
+        self.holders.is_empty() && self.reservations.is_empty() && !self.has_waiters()
     }
 
     /// Returns whether locking `key` in `mode` conflicts with a lock that is held by a transaction
-    /// other than `id`.
+    /// other than `id`, or with a reservation.
     pub(crate) fn conflicts(&self, id: Option<TransactionId>, mode: LockMode, key: u64) -> bool {
+        let access = if mode == LockMode::Exclusive { Access::Write } else { Access::Read };
+        self.is_locked(id, mode, key) || self.reservations.conflicts(None, access, key)
+    }
+
+    /// Reserves keys up to the first that is taken, and returns their number.
+    pub(crate) fn reserve(
+        &mut self,
+        reserver: Reserver,
+        keys: &[(u64, Access)],
+        now: Instant,
+    ) -> usize {
+        let id = Some(reserver.id);
+        if self.has_waiters() && !self.reservations.has(id) {
+            return 0;
+        }
+        let is_free = |&&(key, access): &&(u64, Access)| {
+            let mode = if access == Access::Write { LockMode::Exclusive } else { LockMode::Shared };
+            !self.is_locked(None, mode, key) && !self.reservations.conflicts(id, access, key)
+        };
+        let count = keys.iter().take_while(is_free).count();
+        self.reservations.add(reserver, &keys[..count], now);
+        count
+    }
+
+    fn is_locked(&self, id: Option<TransactionId>, mode: LockMode, key: u64) -> bool {
         self.holders.iter().any(|holder| {
             Some(holder.id) != id
                 && (holder.mode == LockMode::Exclusive || mode == LockMode::Exclusive)
@@ -305,28 +341,43 @@ impl KeyLocks {
         result
     }
 
+    /// Returns whether [`Self::is_blocked`] may hold for any key of a slot.
+    #[inline]
+    pub(crate) fn may_block(&self, header: &SlotHeader) -> bool {
+        header.is_guarded() || self.keyspace.is_held()
+    }
+
     /// Returns whether a command outside a transaction has to wait before it accesses these keys. A
-    /// write waits for locks on its keys, but a read does not. Both wait for intents that write
-    /// their keys. Both also wait behind the slot's queued requests, unless `passes_queue` is set.
-    #[cold]
+    /// write waits for locks and reservations on its keys, and a read only for exclusive
+    /// reservations. Both wait for intents that write their keys. Unless the slot has their
+    /// `reservation`, both also wait for the keyspace lock, and behind the slot's queued requests if
+    /// `passes_queue` is not set.
     pub(crate) fn is_blocked<'k>(
         &self,
         shard: &mut Shard,
         slot: Slot,
         keys: impl Iterator<Item = (&'k [u8], Access)>,
         passes_queue: bool,
+        reservation: Option<ReservationId>,
     ) -> bool {
         let waits = |(_, access): &(&[u8], Access)| match access {
             Access::Read => !Rule::ReadsWait.is_broken(),
             Access::Write => !Rule::WritesWait.is_broken(),
         };
-        let keys =
-            keys.filter(waits).map(|(name, access)| (lock_hash(&self.context.store, name), access));
+        let mut is_covered = false;
+        let keys = keys.filter(waits).map(|(name, access)| {
+            is_covered |= self.keyspace.covers(name, access);
+            (lock_hash(&self.context.store, name), access)
+        });
         let keys: SmallVec<[(u64, Access); 4]> = keys.collect();
         let is_locked = |locks: &mut SlotLocks<Waiter>| {
-            let mut written = keys.iter().filter(|(_, access)| *access == Access::Write);
-            locks.must_queue() && !passes_queue
-                || written.any(|(key, _)| locks.conflicts(None, LockMode::Exclusive, *key))
+            let is_taken = |&(key, access): &(u64, Access)| {
+                access == Access::Write && locks.is_locked(None, LockMode::Exclusive, key)
+                    || locks.reservations.conflicts(reservation, access, key)
+            };
+            (is_covered || locks.must_queue() && !passes_queue)
+                && !locks.reservations.has(reservation)
+                || keys.iter().any(is_taken)
         };
         self.with_locks(shard, slot, is_locked)
             || has_intent(&self.context.store, shard, slot, keys.iter().map(|(key, _)| *key))

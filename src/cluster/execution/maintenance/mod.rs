@@ -94,6 +94,7 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>, mut stop: Stop) {
         maintenance.context.store.release_memory();
         maintenance.status.update_slot_gauges(&mut shown);
         sweeps = sweeps.wrapping_add(1);
+        maintenance.executor.review_reservations();
         maintenance.transactor.maintain_transactions(sweeps.is_multiple_of(SLOW_TASKS_EVERY));
         if sweeps.is_multiple_of(SLOW_TASKS_EVERY) {
             maintenance.reap_tombstones().await;

@@ -86,7 +86,12 @@ impl EvictionSink for Notifier<'_> {
 /// Estimates the memory that an operation may need, as if every two of its arguments were the key
 /// and value of a new entry.
 pub(super) fn memory_needed(slot_op: &SlotOperation<'_>) -> usize {
-    args_len(&slot_op.args) + ENTRY_OVERHEAD * slot_op.args.len().div_ceil(2)
+    memory_for(&slot_op.args)
+}
+
+/// Like [`memory_needed`], for the arguments of a command.
+pub(crate) fn memory_for(args: &[&[u8]]) -> usize {
+    args_len(args) + ENTRY_OVERHEAD * args.len().div_ceil(2)
 }
 
 /// Returns the commands of an operation.
@@ -170,6 +175,16 @@ impl Primary {
         let is_free = shard.reserve(need);
         drop(shard);
         is_free || self.context.store.make_room(need, &pins, &mut self.notifier(to_drive))
+    }
+
+    /// Evicts until `need` bytes fit, for writes to any slots. Returns `false` if the bytes cannot
+    /// fit. The caller must hold no shard lock.
+    pub(crate) fn free_memory_anywhere(&self, need: usize, to_drive: &mut ToDrive) -> bool {
+        let store = &self.context.store;
+        let has_room = store.pressure() == 0 && store.has_free(need as u64)
+            || store.make_room(need, &Pins::default(), &mut self.notifier(to_drive));
+        self.context.metrics.store.refused.increment(u64::from(!has_room));
+        has_room
     }
 
     pub(super) const fn notifier<'a>(&'a self, to_drive: &'a mut ToDrive) -> Notifier<'a> {

@@ -4,14 +4,15 @@
 
 use chickadee_base::limits::LANE_PAYLOAD_MAX;
 use chickadee_base::resp::errors;
-use chickadee_base::types::{Key, Receipt};
+use chickadee_base::types::Receipt;
 use chickadee_command::table::parse;
 use chickadee_command::{
     CommandSpec, EntryView, Flags, Keyspace as _, Merge, Runs, blocking, transaction,
 };
 use chickadee_peer::quarantine::thread::{Stage, begin_stage};
+use chickadee_peer::wire::leg::ReservationId;
 use chickadee_peer::wire::message::{Response, SlotOperation};
-use chickadee_store::{Shard, SlotHeader};
+use chickadee_store::{KeyPlace, Shard, SlotHeader};
 
 use super::Primary;
 use super::eviction::{memory_needed, needs_memory, reserve_memory};
@@ -113,12 +114,29 @@ impl Primary {
         let Operation { spec, slot_op, .. } = operation;
         let Some(_running) = hazard::enter_operation(spec, slot_op) else { return false };
         let mut shard = self.context.store.lock(slot_op.slot);
-        if self.obstacle(&mut shard, operation).is_some() {
+        if self.obstacle(&mut shard, operation).is_some()
+            || self.replication.has_write_in_flight(slot_op.slot)
+            || !self.roles.has_lease()
+        {
             return false;
         }
+        self.read_key_locked(&mut shard, operation, name, found);
+        true
+    }
+
+    /// Like [`Self::read_key`], for a caller that has found no obstacle under the lock.
+    #[inline]
+    pub(crate) fn read_key_locked(
+        &self,
+        shard: &mut Shard,
+        operation: Operation<'_, '_>,
+        name: &[u8],
+        found: impl FnOnce(Option<EntryView<'_>>, Option<u64>),
+    ) {
+        let spec = operation.spec;
         begin_stage(Stage::Locked);
-        let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
-        let age = keyspace.intent_age();
+        let mut keyspace = SlotKeyspace::new(self, shard, operation);
+        let age = operation.context.wants_intent_age.then(|| keyspace.intent_age()).flatten();
         let wants_value = matches!(spec.runs, Runs::FanOut(Merge::Array));
         let entry = if wants_value { keyspace.get(name) } else { keyspace.peek(name) };
         let bytes = match entry.map(EntryView::string) {
@@ -126,8 +144,48 @@ impl Primary {
             _ => 0,
         };
         found(entry, age);
-        self.usage.observe_operation(&mut shard, operation, bytes);
-        true
+        self.usage.observe_operation(shard, operation, bytes);
+    }
+
+    /// Returns whether a command on many keys may use this one now.
+    #[inline]
+    pub(crate) fn is_free(&self, shard: &mut Shard, spec: &CommandSpec, place: &KeyPlace) -> bool {
+        let slot = place.slot();
+        let header = shard.header(slot);
+        let access = if spec.is_write() { Access::Write } else { Access::Read };
+        let key = std::iter::once((&place.stored()[1..], access));
+        header.copy.is_primary()
+            && !(self.key_locks.may_block(header)
+                && self.key_locks.is_blocked(shard, slot, key, false, None))
+            && !self.observers.waits.has_turn(place.stored(), spec.is_write(), 0)
+            && (!spec.is_write() || self.replication.refusal(slot).is_none())
+    }
+
+    /// Returns whether the deletion of a key would change nothing, and tell no other node.
+    #[inline]
+    pub(crate) fn has_nothing_to_remove(view: &View, shard: &Shard, place: &KeyPlace) -> bool {
+        view.table.members.len() == 1 && !shard.has_had_loader_key() && shard.look(place).is_none()
+    }
+
+    /// Executes the part of a command for which there is no obstacle, and memory was freed.
+    pub(crate) fn write_locked(
+        &self,
+        view: &View,
+        shard: &mut Shard,
+        operation: Operation<'_, '_>,
+        out: &mut Vec<u8>,
+        to_drive: &mut ToDrive,
+    ) -> Option<PendingWrite> {
+        let Operation { spec, slot_op, context, .. } = operation;
+        let mut keyspace = SlotKeyspace::new(self, shard, operation);
+        keyspace.enable_replication(view, memory_needed(slot_op));
+        keyspace.tag_events(context.writer);
+        keyspace.run(spec, slot_op, out.into());
+        let ended = (keyspace.end(), out.as_slice());
+        match self.queue_written(view, shard, operation, ended, to_drive) {
+            ExecutionResult::Waiting(awaited) => Some(awaited),
+            _ => None,
+        }
     }
 
     /// Ends an operation that wrote nothing. Only a chained one gets a receipt.
@@ -174,10 +232,13 @@ impl Primary {
             return ExecutionResult::MemoryBusy;
         };
         self.evict_ahead(spec, slot_op, to_drive);
+        // The other parts of a reserved command may have run, and its memory was checked before.
+        let is_committed =
+            operation.context.reservation.is_some() && matches!(spec.runs, Runs::FanOut(_));
         let mut more = 0;
         for _ in 0..RESERVE_ATTEMPTS_MAX {
             let mut shard = self.context.store.lock(slot_op.slot);
-            let needs = more > 0 || needs_memory(spec, slot_op);
+            let needs = (more > 0 || needs_memory(spec, slot_op)) && !is_committed;
             if needs
                 && let Err(need) =
                     reserve_memory(&self.context.store, &mut shard, spec, slot_op, more)
@@ -194,9 +255,7 @@ impl Primary {
                 if let Some(obstacle) = self.obstacle(&mut shard, operation) {
                     return obstacle;
                 }
-                if self.observers.waits.has_waiters() && self.would_overtake(spec, slot_op) {
-                    return ExecutionResult::Locked;
-                }
+
                 let mut keyspace = SlotKeyspace::new(self, &mut shard, operation);
                 keyspace.permit = permit;
                 keyspace.may_repeat = more == 0;
@@ -220,11 +279,21 @@ impl Primary {
         refuse(reply, errors::OOM)
     }
 
-    /// Returns whether a pop would take an item for which a blocked client has been woken.
-    #[cold]
-    fn would_overtake(&self, spec: &CommandSpec, slot_op: &SlotOperation<'_>) -> bool {
-        let mut keys = blocking::popped_keys(spec, &slot_op.args);
-        keys.any(|name| self.observers.waits.has_turn(Key::new(slot_op.db, name).stored()))
+    /// Returns whether an operation could remove or show an item for which a blocked client has been
+    /// woken. For a reserved key that was checked before, and the client would wait for it.
+    #[inline(never)]
+    fn would_overtake(&self, Operation { spec, slot_op, context, .. }: Operation<'_, '_>) -> bool {
+        context.reservation.is_none()
+            && transaction::steps(spec, slot_op.db, &slot_op.args).any(|step| {
+                let tolerance = blocking::tolerance(step.spec, step.args);
+                let has_turn = |name| {
+                    let place = self.context.store.place_in(slot_op.slot, step.db, name);
+                    self.observers.waits.has_turn(place.stored(), step.spec.is_write(), tolerance)
+                };
+                tolerance < blocking::TOLERATES_ALL
+                    && step.spec.runs != Runs::Script
+                    && parse::keys(step.spec, step.args).any(has_turn)
+            })
     }
 
     /// Queues an operation's writes for the replicas.
@@ -259,20 +328,24 @@ impl Primary {
     /// Returns why this node cannot execute an operation now, if it cannot.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the usual case is shorter than a call")]
-    fn obstacle(
-        &self,
-        shard: &mut Shard,
-        Operation { spec, slot_op, context, .. }: Operation<'_, '_>,
-    ) -> Option<ExecutionResult> {
+    fn obstacle(&self, shard: &mut Shard, operation: Operation<'_, '_>) -> Option<ExecutionResult> {
+        let Operation { spec, slot_op, context, .. } = operation;
         if context.receipt.is_some_and(|it| shard.receipts.is_cancelled(it.id.call)) {
             return Some(ExecutionResult::NotPrimary(None));
         }
-        self.obstacle_for(shard, spec, slot_op, || {
+        let obstacle = self.obstacle_for(shard, spec, slot_op, context.reservation, || {
             transaction::steps(spec, slot_op.db, &slot_op.args).flat_map(|step| {
                 let access = if step.spec.is_write() { Access::Write } else { Access::Read };
                 parse::keys(step.spec, step.args).map(move |name| (name, access))
             })
-        })
+        });
+        if obstacle.is_none()
+            && self.observers.waits.has_waiters()
+            && self.would_overtake(operation)
+        {
+            return Some(ExecutionResult::Locked);
+        }
+        obstacle
     }
 
     /// Like [`Self::obstacle`], for an operation that accesses the given keys.
@@ -283,28 +356,30 @@ impl Primary {
         shard: &mut Shard,
         spec: &CommandSpec,
         slot_op: &SlotOperation<'_>,
+        reservation: Option<ReservationId>,
         keys: impl FnOnce() -> K,
     ) -> Option<ExecutionResult> {
         let header = shard.header(slot_op.slot);
         let elsewhere = self.check_role(header, spec, slot_op);
-        if elsewhere.is_some() || !header.is_guarded() {
+        if elsewhere.is_some() || !self.key_locks.may_block(header) {
             return elsewhere;
         }
         // A replica has no queue for locks. So it refuses a read of keys that a transaction holds,
         // and the coordinator retries that read until the slot has a primary that answers.
         let is_primary = header.copy.is_primary();
-        // While clients are blocked, a blocking write such as `BLPOP` is allowed to bypass the
+        // While clients are blocked, a blocking command such as `BLPOP` is allowed to bypass the
         // slot's queue, because the queued commands may be waiting for it to take its item. That
         // reorders nothing, because its client has no other command in flight.
-        let passes_queue = spec.flags.has(Flags::BLOCKING.with(Flags::WRITE))
-            && self.observers.waits.has_waiters();
-        self.key_locks.is_blocked(shard, slot_op.slot, keys(), passes_queue).then(|| {
-            if is_primary {
-                ExecutionResult::Locked
-            } else {
-                ExecutionResult::NotPrimary(self.roles.hint(slot_op.slot))
-            }
-        })
+        let passes_queue = spec.flags.has(Flags::BLOCKING) && self.observers.waits.has_waiters();
+        self.key_locks.is_blocked(shard, slot_op.slot, keys(), passes_queue, reservation).then(
+            || {
+                if is_primary {
+                    ExecutionResult::Locked
+                } else {
+                    ExecutionResult::NotPrimary(self.roles.hint(slot_op.slot))
+                }
+            },
+        )
     }
 
     /// Returns whether another replica may have acknowledged writes that this one gets only by a

@@ -55,7 +55,9 @@ pub(crate) fn fits_group_commit(whole: Step<'_, '_>) -> bool {
         && args_len(whole.args) <= MEMBER_BYTES_MAX
         && !whole.spec.flags.has(Flags::BLOCKING)
         && !steps(whole.spec, whole.db, whole.args).any(|step| {
-            step.spec.id.has(Property::Quadratic) || reads_other_keys(step.spec, step.args)
+            step.spec.id.has(Property::Quadratic)
+                || step.spec.runs == chickadee_command::Runs::Keyspace
+                || reads_other_keys(step.spec, step.args)
         })
 }
 

@@ -9,7 +9,8 @@
 //! - `patch`: the changes to a table of which a write buffer has only chunks.
 //! - `trace`: the commands by which a primary finds the blocks that a write buffer lacks.
 //! - `overdraft`: the writes that may exceed the memory limit.
-//! - `history`: the replies of the parts of a script that are already committed.
+//! - `history`: the inputs that outlast a run, such as the replies before a flush.
+//! - `keyspace_view`: the answers to commands such as `KEYS`.
 //! - `group_commit`: one run of several programs on a common write buffer.
 //! - `listing`, `undeclared`, `time`: repeated `KEYS`, the keys that a script will probably use,
 //!   and its `TIME`.
@@ -24,6 +25,7 @@ mod habits;
 pub(crate) mod history;
 mod info;
 pub(crate) mod key_table;
+pub(crate) mod keyspace_view;
 pub(crate) mod listing;
 mod overdraft;
 mod passing;

@@ -6,8 +6,8 @@
 //! which supplies the stored values. A run with a miss is invalid, and serves only to find out what
 //! must be loaded.
 //!
-//! A script may commit before its end, at a `Checkpoint`. It then runs again from the start. The
-//! commands that it has already committed are its *history*, and get their recorded replies.
+//! A run ends early at a flush, which is a `Checkpoint`. The program then runs again from the start.
+//! The commands up to the flush are its *history*, and get their recorded replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use chickadee_base::limits::REPLY_LIMIT_MIN;
 use chickadee_base::resp::{Encoder, Proto, errors};
 use chickadee_base::ring::slot_of;
 use chickadee_base::types::{Db, Instant, Key, Slot, WallMillis};
-use chickadee_command::glob::{self, GlobMatcher};
-use chickadee_command::key::scan::keys_reply;
+use chickadee_command::glob::GlobMatcher;
+use chickadee_command::key::scan::SlotKeysCommand;
 use chickadee_command::limits::SLOT_REPLY_MAX;
 use chickadee_command::lookups::Lookups;
 use chickadee_command::number::parse_integer;
@@ -29,16 +29,17 @@ use chickadee_command::table::parse;
 use chickadee_command::table::spec::Group;
 use chickadee_command::transaction::{Step, steps};
 use chickadee_command::{
-    self as command, ChannelCommand, CommandError, CommandSpec, Id, Keyspace, OwnedCommand, Runs,
-    WatchedState, work,
+    self as command, ChannelCommand, CommandError, CommandSpec, Id, Keyspace, KeyspaceCommand,
+    OwnedCommand, Runs, WatchedState, work,
 };
 use chickadee_peer::quarantine::thread::{Stage, begin_stage};
 use chickadee_peer::wire::operation::{OperationContext, OperationReply, ReplyDetails};
 use chickadee_script::{self as script, Commands, Stop};
 
 use super::base::BaseValue;
-use super::history::{History, Record, as_scan};
+use super::history::{History, Record};
 use super::info::info;
+use super::keyspace_view::{KeyspaceQuery, KeyspaceRun};
 use super::overdraft::Overdraft;
 use super::scripts::{NEEDS_SOURCE, ScriptLimits, stop_error};
 use super::time::write_time;
@@ -48,8 +49,8 @@ use crate::context::NodeContext;
 use crate::events::publisher::audience::{ChannelQuery, local_audience};
 use crate::fault_injection::inject_into;
 use crate::limits::{
-    ATOMIC_KEYS_MAX, BRIEF_KEY_WORK, BRIEF_KEYS_MAX, FETCHED_STRINGS_DIVISOR,
-    PROGRAM_REPLY_CAPACITY, SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX, WRITE_BUFFER_BYTES_MAX,
+    BRIEF_KEY_WORK, BRIEF_KEYS_MAX, FETCHED_STRINGS_DIVISOR, PROGRAM_REPLY_CAPACITY,
+    SCRIPT_CHANGES_MAX, SCRIPT_MESSAGES_MAX, WRITE_BUFFER_BYTES_MAX,
 };
 use crate::routing::call::program::Program;
 use crate::routing::call::{args_len, hazard};
@@ -68,6 +69,8 @@ const MESSAGE_OVERHEAD: usize = 256;
 const PINNED_READINGS_MAX: u64 = 1_024;
 /// The units of work that are charged for each name of a listing, apart from matching it.
 const LISTED_NAME_WORK: usize = 10;
+/// The keys of its write buffer for which a command over the keyspace is charged a unit of work.
+const KEYS_PER_WORK: usize = 16;
 /// The error of a script whose commands differ from those of its history.
 const NOT_REPEATABLE: &str = "ERR the script does not do the same when it runs once more";
 
@@ -144,9 +147,8 @@ pub(crate) enum RunResult {
     /// The program needs keys outside its scope. If the scope was [`Scope::NoKeys`] and one slot
     /// may be enough, the value is the slot of the first key that the program tried to use.
     OutOfScope(Option<Slot>),
-    /// The script uses a command over the whole keyspace, which needs a checkpoint, but this run
-    /// did not record its commands for the history. The script must run again with recording on.
-    NeedsHistory,
+    /// The program needs the keyspace lock, or an answer under it.
+    NeedsKeyspace(Box<KeyspaceQuery>),
     /// The program was stopped, with this error.
     Failed(&'static str),
 }
@@ -160,7 +162,7 @@ pub(crate) struct Completion {
     pub(crate) writes: BTreeMap<Slot, SlotWrites>,
     /// The `PUBLISH` and `SPUBLISH` commands of scripts.
     pub(crate) messages: Vec<OwnedCommand>,
-    /// Set if the script continues after the commit. `reply` is then meaningless.
+    /// Set if the program continues after the commit. `reply` is then meaningless.
     pub(crate) checkpoint: Option<Checkpoint>,
     /// Whether the program should run again if its writes are refused with `OOM`.
     pub(crate) may_catch_oom: bool,
@@ -175,13 +177,13 @@ impl Completion {
     }
 }
 
-/// The point at which a script commits before its end.
+/// The point at which a program has reached a flush.
 pub(crate) struct Checkpoint {
     /// The commands since the previous checkpoint, with their replies.
     pub(crate) records: Vec<Record>,
-    /// The command over the whole keyspace that comes next. `None` if the script commits because it
-    /// already has a history and the write buffer has reached `ATOMIC_KEYS_MAX` keys.
-    pub(crate) next: Option<Box<Program>>,
+    pub(crate) flush: OwnedCommand,
+    /// The protocol of its reply.
+    pub(crate) proto: Proto,
 }
 
 /// Executes the commands of a program on a write buffer.
@@ -212,6 +214,8 @@ pub(super) struct Runner<'r> {
     queries: BTreeSet<ChannelQuery>,
     /// Whether the reply of the current command is used.
     is_reply_used: bool,
+    /// The number of `RANDOMKEY` commands so far.
+    draws: u64,
     /// The number of readings of `TIME` so far.
     readings: u64,
     /// The first reading of `TIME` in the current script.
@@ -240,7 +244,7 @@ pub(super) struct MemberRun<'r> {
 
 enum Interruption {
     Result(RunResult),
-    Checkpoint(Option<Box<Program>>),
+    Checkpoint(OwnedCommand, Proto),
 }
 
 impl Programs {
@@ -320,6 +324,7 @@ impl Programs {
             messages: Vec::new(),
             queries: BTreeSet::new(),
             is_reply_used: true,
+            draws: 0,
             readings: 0,
             first_reading: None,
             records: Vec::new(),
@@ -475,11 +480,6 @@ impl Runner<'_> {
         Err(Stop::Restart)
     }
 
-    fn checkpoint(&mut self, next: Option<Box<Program>>) -> Result<(), Stop> {
-        self.interruption.get_or_insert(Interruption::Checkpoint(next));
-        Err(Stop::Restart)
-    }
-
     /// Ends a run that has missed a key or a block, unless the run should continue in order to find
     /// further missing ones.
     fn note_misses(&mut self) -> Result<(), Stop> {
@@ -543,8 +543,8 @@ impl Runner<'_> {
         let details = self.take_details();
         let (reply, checkpoint) = match (ended, self.interruption, reply) {
             (_, Some(Interruption::Result(result)), _) => return result,
-            (_, Some(Interruption::Checkpoint(next)), _) => {
-                (Vec::new(), Some(Checkpoint { records: self.records, next }))
+            (_, Some(Interruption::Checkpoint(flush, proto)), _) => {
+                (Vec::new(), Some(Checkpoint { records: self.records, flush, proto }))
             }
             (Ok(()), None, Some(reply)) => (reply, None),
             (Ok(()), None, None) => return RunResult::Failed(errors::REPLY_TOO_LONG),
@@ -646,42 +646,27 @@ impl Runner<'_> {
         if self.options.scope != Scope::Cluster {
             return self.interrupt(RunResult::OutOfScope(None));
         }
-        if !history.is_recording() {
-            return self.interrupt(RunResult::NeedsHistory);
-        }
-        if as_scan(spec, args).is_some_and(|scan| history.continue_page(db, &scan, reply)) {
-            return Ok(());
-        }
-        if let (Id::Keys, [_, pattern]) = (spec.id, args)
-            && glob::check_length(&[pattern]).is_ok()
-            && let Some(names) = history.listing.candidates(db, pattern, &mut self.buffer)
-        {
-            keys_reply(&self.matching(pattern, names)?, reply);
-            return Ok(());
-        }
-        let proto = reply.proto();
-        let room = self.programs.context.transient_memory.limit();
-        let command = OwnedCommand::copy(spec, db, args);
-        let context = OperationContext::default();
-        self.checkpoint(Some(Box::new(Program { command, context, proto, reply_limit: room })))
-    }
-
-    /// Returns the names that match a pattern, and charges the work.
-    fn matching(&mut self, pattern: &[u8], names: BTreeSet<Vec<u8>>) -> Result<Vec<Vec<u8>>, Stop> {
-        let mut found = Vec::new();
-        for name in names {
-            let mut matcher = GlobMatcher::new(pattern, &name);
-            let mut is_match = None;
-            while is_match.is_none() {
-                let mut steps = BRIEF_WORK;
-                is_match = matcher.resume(&mut steps);
-                self.charge_work(LISTED_NAME_WORK + BRIEF_WORK - steps)?;
+        let command = match SlotKeysCommand::parse(spec, args) {
+            Ok(Some(_)) => Ok(None),
+            Ok(None) => KeyspaceCommand::parse(spec, args).map(Some),
+            Err(error) => Err(error),
+        };
+        let query = KeyspaceQuery::new(spec, db, args);
+        match command {
+            Err(error) => error.encode(reply),
+            Ok(Some(KeyspaceCommand::Flush { .. })) if history.is_recording() => {
+                self.interruption
+                    .get_or_insert(Interruption::Checkpoint(query.command, reply.proto()));
+                return Err(Stop::Restart);
             }
-            if is_match == Some(true) {
-                found.push(name);
+            Ok(Some(KeyspaceCommand::Flush { .. })) => return Err(self.ask(query)),
+            Ok(command) => {
+                self.charge_work(self.buffer.key_count() / KEYS_PER_WORK)?;
+                let store = &self.programs.context.store;
+                history.keyspace.answer(self, store, (command, query), reply)?;
             }
         }
-        Ok(found)
+        Ok(())
     }
 
     /// Returns the next reading of `TIME`.
@@ -734,6 +719,37 @@ impl Runner<'_> {
             self.queries.insert(query);
         }
         local_audience(&self.programs.observers.channels, &command).write(&command, reply);
+    }
+}
+
+impl<'r> KeyspaceRun<'r> for Runner<'r> {
+    type Stop = Stop;
+
+    fn buffer(&mut self) -> &mut WriteBuffer<'r> {
+        &mut self.buffer
+    }
+
+    fn is_match(&mut self, pattern: &[u8], name: &[u8]) -> Result<bool, Stop> {
+        let mut matcher = GlobMatcher::new(pattern, name);
+        loop {
+            let mut steps = BRIEF_WORK;
+            let is_match = matcher.resume(&mut steps);
+            self.charge_work(LISTED_NAME_WORK + BRIEF_WORK - steps)?;
+            if let Some(is_match) = is_match {
+                return Ok(is_match);
+            }
+        }
+    }
+
+    fn next_draw(&mut self) -> u64 {
+        self.draws += 1;
+        self.draws
+    }
+
+    fn ask(&mut self, query: KeyspaceQuery) -> Stop {
+        let result = RunResult::NeedsKeyspace(Box::new(query));
+        self.interruption.get_or_insert(Interruption::Result(result));
+        Stop::Restart
     }
 }
 
@@ -809,9 +825,7 @@ impl Commands for Runner<'_> {
             } else {
                 args_len(args) + parse::offset(spec, args)
             })?;
-            if !history.is_empty() && self.buffer.key_count() >= ATOMIC_KEYS_MAX {
-                return self.checkpoint(None);
-            }
+
             if history.is_recording() {
                 let mut own = Vec::new();
                 self.execute(

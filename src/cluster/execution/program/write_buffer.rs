@@ -87,6 +87,8 @@ pub(super) struct WriteBuffer<'d> {
     positions: KeyTable<usize>,
     /// The positions of the first entries, by key. Only `KEYS` needs and updates them.
     sorted: BTreeMap<Key, usize>,
+    /// The positions of the written keys that did not exist.
+    created: SmallVec<[usize; 4]>,
     writes: BTreeMap<Slot, SlotWrites>,
     /// The current command's reads of values that are only partly loaded.
     partial: SmallVec<[PartialRead; 2]>,
@@ -214,6 +216,12 @@ impl SlotWrites {
 }
 
 impl Entry {
+    /// Returns whether the key existed before the program.
+    fn was_stored(&self, now: WallMillis) -> bool {
+        let head = self.base.as_deref().and_then(BaseValue::head);
+        head.is_some_and(|head| head.expires_at.is_none_or(|at| at >= now))
+    }
+
     /// Returns the base value to which the content refers.
     fn stored(&self) -> Option<&BaseValue> {
         self.origin.as_deref().or(self.base.as_deref())
@@ -281,6 +289,7 @@ impl<'d> WriteBuffer<'d> {
             entries: Vec::with_capacity(expected),
             positions,
             sorted: BTreeMap::new(),
+            created: SmallVec::new(),
             writes: BTreeMap::new(),
             partial: SmallVec::new(),
             misses: 0,
@@ -332,6 +341,36 @@ impl<'d> WriteBuffer<'d> {
             .map(move |(_, position)| &entries[*position])
             .filter(|entry| entry.written.is_some())
             .map(|entry| (entry.key.name(), !matches!(entry.content, Content::Absent)))
+    }
+
+    /// Returns whether a key of the selected database exists now, if the program has written it.
+    pub(super) fn exists_if_written(&self, name: &[u8]) -> Option<bool> {
+        let is_last = |entry: &&Entry| entry.key.name() == name && entry.key.db() == self.db;
+        let known = || Some(&self.entries[*self.positions.get(self.db, name)?]);
+        let entry = self.entries.last().filter(is_last).or_else(known)?;
+        entry.written.map(|_| !matches!(entry.content, Content::Absent))
+    }
+
+    /// Returns the keys that the program has added to the selected database, with their types.
+    pub(super) fn created_keys(&self) -> Vec<(Vec<u8>, &'static str)> {
+        let created = self.created.iter().map(|position| &self.entries[*position]);
+        let with_type = |entry: &Entry| {
+            let kind = match &entry.content {
+                Content::Unread | Content::Absent => return None,
+                Content::Chunked { .. } => None,
+                Content::Own(OwnedEntry { kind, .. }) | Content::Base { kind, .. } => *kind,
+            };
+            Some((entry.key.name().to_vec(), kind.map_or("string", Kind::name)))
+        };
+        created.filter(|entry| entry.key.db() == self.db).filter_map(with_type).collect()
+    }
+
+    /// Returns the number by which the program has changed the size of the selected database.
+    pub(super) fn added_keys(&self) -> i64 {
+        let written =
+            self.entries.iter().filter(|it| it.written.is_some() && it.key.db() == self.db);
+        let exists = |entry: &Entry| !matches!(entry.content, Content::Absent);
+        written.map(|it| i64::from(exists(it)) - i64::from(it.was_stored(self.options.now))).sum()
     }
 
     /// Returns the number of recorded effects.
@@ -504,6 +543,9 @@ impl<'d> WriteBuffer<'d> {
 
     fn record(&mut self, position: usize, change: Change<'_>) {
         let entry = &mut self.entries[position];
+        if entry.written.is_none() && !entry.was_stored(self.options.now) {
+            self.created.push(position);
+        }
         let slot = entry.written.map_or_else(|| slot_of(entry.key.name()), |(slot, _)| slot);
         let writes = self.writes.entry(slot).or_default();
         let (_, key) = *entry.written.get_or_insert_with(|| {

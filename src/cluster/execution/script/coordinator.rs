@@ -175,7 +175,7 @@ impl ScriptCatalog {
             RunResult::OutOfScope(Some(slot)) => {
                 return Some(ScriptProbe::Keys(KeySpan::OneSlot(slot)));
             }
-            RunResult::OutOfScope(None) | RunResult::NeedsHistory => needs_many_slots(),
+            RunResult::OutOfScope(None) | RunResult::NeedsKeyspace(_) => needs_many_slots(),
             RunResult::Failed(error) => error_reply(proto, error).into(),
             RunResult::Long | RunResult::Incomplete(_) => return None,
         }))

@@ -55,6 +55,8 @@ pub(super) enum Interruption {
     Refused(String),
     /// A program that is confined to one slot needs others. Nothing was written.
     OutOfScope,
+    /// Nothing was written. The program must first take the keyspace lock.
+    NeedsKeyspace,
     /// The transaction may have committed.
     Unknown(&'static str),
 }

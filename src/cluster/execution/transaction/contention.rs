@@ -20,18 +20,18 @@ const TIME_BITS: u32 = 48;
 
 /// A set of busy slots. It is lossy: a slot overwrites another one that maps to the same element.
 #[derive(Debug)]
-pub(super) struct Contention([AtomicU64; ENTRIES]);
+pub(crate) struct Contention([AtomicU64; ENTRIES]);
 
 impl Contention {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self([const { AtomicU64::new(0) }; ENTRIES])
     }
 
-    pub(super) fn note_busy(&self, slot: Slot, now: WallMillis) {
+    pub(crate) fn note_busy(&self, slot: Slot, now: WallMillis) {
         self.0[slot.index() % ENTRIES].store(entry(slot, now), Ordering::Relaxed);
     }
 
-    pub(super) fn is_busy(&self, slot: Slot, now: WallMillis) -> bool {
+    pub(crate) fn is_busy(&self, slot: Slot, now: WallMillis) -> bool {
         let noted = self.0[slot.index() % ENTRIES].load(Ordering::Relaxed);
         entry(slot, now).wrapping_sub(noted) < MEMORY_MILLIS
     }

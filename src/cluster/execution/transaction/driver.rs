@@ -17,6 +17,7 @@ use tokio::sync::SemaphorePermit;
 use super::Transactor;
 use super::attempt::{Attempt, Interruption, Leases};
 use super::commit::Changes;
+use super::keyspace_lock::KeyspaceGuard;
 use super::rounds::Messenger;
 use crate::execution::program::history::History;
 use crate::execution::program::runner::Scope;
@@ -76,7 +77,8 @@ pub(super) struct Driver<'c> {
     pub(super) runs: usize,
     /// The time spent waiting for locks.
     pub(super) waited: Duration,
-    permit: Option<SemaphorePermit<'c>>,
+    pub(super) permit: Option<SemaphorePermit<'c>>,
+    pub(super) keyspace: Option<KeyspaceGuard>,
     _running: CounterGuard<'c>,
 }
 
@@ -96,6 +98,7 @@ impl<'c> Driver<'c> {
             runs: 0,
             waited: Duration::ZERO,
             permit: None,
+            keyspace: None,
             _running: CounterGuard::on(transactor.transactions.running()),
         }
     }
@@ -104,9 +107,11 @@ impl<'c> Driver<'c> {
     pub(super) async fn commit(&mut self, policy: &mut impl Policy) -> Result<bool, Interruption> {
         let transactor = self.transactor;
         let clock = &transactor.context.running_clock;
-        if self.permit.is_none() {
-            let permit = within(self.time_left(), transactor.transactions.permits.acquire()).await;
-            self.permit = permit.ok_or(Interruption::Timeout)?.ok();
+        if self.permit.is_none() && self.keyspace.is_none() {
+            let began = clock.now();
+            let permit = transactor.transactions.permit_within(self.time_left()).await;
+            self.permit = Some(permit.ok_or(Interruption::Timeout)?);
+            self.limits.deadline += clock.now().saturating_since(began);
         }
         let mut messenger = Messenger::new(transactor);
         let mut pause = Duration::ZERO;

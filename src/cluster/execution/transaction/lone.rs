@@ -1,5 +1,8 @@
 //! The policy of a program that runs alone. It waits and retries until its deadline, may use a
-//! script thread, and may commit in parts.
+//! script thread, and may lock the keyspace.
+//!
+//! A flush cannot be undone. So a program that reaches one is first *rehearsed* to its end, as if the
+//! database were empty. If it fails there, nothing is written or flushed.
 //!
 //! A script that stops at each missing key runs on the script thread, and waits there for each
 //! fetch. Each of its first 2,048 keys allows a script about two more commands before it counts as
@@ -9,26 +12,24 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chickadee_base::resp::{Encoder, Proto, errors};
+use chickadee_base::resp::errors;
 use chickadee_base::types::{Blocks as _, Instant, Key, Slot};
 use chickadee_command::transaction::has_script;
-use chickadee_command::{Id, OwnedCommand};
-use chickadee_peer::wire::operation::{
-    OperationOutcome, OperationReply, needs_many_slots, outcome_of,
-};
+
+use chickadee_peer::wire::operation::{OperationReply, needs_many_slots};
 use chickadee_peer::wire::transaction::LockMode;
 use chickadee_script::Stop;
 
 use super::Transactor;
-use super::attempt::{Attempt, Interruption, LockedValues, NO_PRIMARY};
+use super::attempt::{Attempt, Interruption, LockedValues};
 use super::commit::Changes;
 use super::driver::{Driver, Policy, Run, WIDE_ROUND_KEYS};
 use crate::execution::executor::queue::LOCKED;
 use crate::execution::locks::table::LEASE;
 use crate::execution::program::Programs;
 use crate::execution::program::base::BaseValue;
-use crate::execution::program::history::{History, Record, as_scan};
-use crate::execution::program::listing::LISTING_BYTES_MAX;
+use crate::execution::program::history::{History, Record};
+use crate::execution::program::keyspace_view::KeyspaceQuery;
 use crate::execution::program::runner::{
     Checkpoint, Completion, Pace, RunOptions, RunResult, Scope,
 };
@@ -36,10 +37,10 @@ use crate::execution::program::scripts::{NODE_STOPPING, stop_error};
 use crate::execution::program::steps::{WantedKeys, declared_keys, walks_values};
 use crate::execution::program::write_buffer::Source;
 use crate::limits::{BRIEF_KEYS_MAX, HEAVY_BYTES, WIDE_READ_KEYS};
-use crate::routing::call::plan::Port;
+
 use crate::routing::call::program::Program;
-use crate::routing::call::standalone::run_standalone;
-use crate::routing::call::{ReplyOptions, error_reply};
+
+use crate::routing::call::error_reply;
 
 /// The runs of a program see the same current time until that time is this many milliseconds old. A
 /// program that derives key names from the time thus touches the same keys in each run.
@@ -60,8 +61,7 @@ struct LoneProgram {
     pace: Pace,
     /// The mode that the program's commands allow. A wide reader tries shared locks instead.
     declared_mode: LockMode,
-    /// Whether the script has already written at a *checkpoint*: before a command over the whole
-    /// keyspace, a script commits and continues in a new transaction (see `history`).
+    /// Whether the program has flushed, or has committed the writes before its flush.
     has_written: bool,
     /// Whether the program may be *blind*: it only replaces values and reads none, so it can run
     /// before it has its locks.
@@ -76,7 +76,18 @@ struct LoneProgram {
     /// The result of the last complete run.
     reply: OperationReply,
     checkpoint: Option<Checkpoint>,
+    /// The query for which the program needs the keyspace lock.
+    query: Option<KeyspaceQuery>,
+    rehearsal: Rehearsal,
     may_catch_oom: bool,
+}
+
+/// The state of the rehearsal that precedes a program's first flush.
+enum Rehearsal {
+    Due,
+    /// The history from before it.
+    Running(Arc<History>),
+    Passed,
 }
 
 /// The locked values, as the source of a write buffer.
@@ -85,6 +96,8 @@ pub(super) struct LockedSource {
     /// If set, the run requests each key that is not locked yet, and waits for it. Otherwise the
     /// run continues without that key, and must be repeated.
     line: Option<KeyChannel>,
+    /// The history of a rehearsal, which says what is flushed.
+    rehearsed: Option<Arc<History>>,
 }
 
 /// The channels by which the script thread asks for a key and gets it.
@@ -95,12 +108,15 @@ struct KeyChannel {
 
 impl LockedSource {
     pub(super) fn of(attempt: &Attempt<'_, '_>) -> Self {
-        Self { values: Arc::clone(attempt.values()), line: None }
+        Self { values: Arc::clone(attempt.values()), line: None, rehearsed: None }
     }
 }
 
 impl Source for LockedSource {
     fn load(&mut self, key: &Key, wants_value: bool) -> Option<Arc<BaseValue>> {
+        if self.rehearsed.as_ref().is_some_and(|history| history.keyspace.is_flushed(key.db())) {
+            return Some(Arc::new(BaseValue::unknown()));
+        }
         if let Some((_, base)) = self.values.get(key.db(), key.name()) {
             return Some(Arc::clone(base));
         }
@@ -208,6 +224,7 @@ impl Policy for LoneProgram {
             Arc::make_mut(&mut driver.history).pin_time(time);
         }
         match self.run_once(driver, attempt).await? {
+            RunResult::Complete(completion) if self.rehearse(driver, &completion) => {}
             RunResult::Complete(completion) => {
                 self.note_habits(programs, &completion);
                 if driver.mode != self.declared_mode && completion.has_effects() {
@@ -233,7 +250,13 @@ impl Policy for LoneProgram {
                 self.needs_main_thread = matches!(self.pace, Pace::Long(_));
                 self.pace = Pace::Long(driver.limits);
             }
-            RunResult::NeedsHistory => Arc::make_mut(&mut driver.history).start_recording(),
+            RunResult::NeedsKeyspace(query) if driver.keyspace.is_some() => {
+                Box::pin(driver.answer_query(&query)).await?;
+            }
+            RunResult::NeedsKeyspace(query) => {
+                self.query = Some(*query);
+                return Err(Interruption::NeedsKeyspace);
+            }
             RunResult::OutOfScope(_) => return Err(Interruption::OutOfScope),
             RunResult::Failed(error) => return refused(error),
         }
@@ -275,6 +298,8 @@ impl LoneProgram {
             retries_until: None,
             reply: Bytes::new().into(),
             checkpoint: None,
+            query: None,
+            rehearsal: Rehearsal::Due,
             may_catch_oom: false,
         }
     }
@@ -290,7 +315,7 @@ impl LoneProgram {
             Err(Interruption::Unknown(why)) => {
                 return error_reply(self.program.proto, &transactor.report_unknown(1, why)).into();
             }
-            Err(Interruption::Timeout) => errors::try_again(LOCKED),
+            Err(Interruption::Timeout | Interruption::NeedsKeyspace) => errors::try_again(LOCKED),
             Err(Interruption::Busy) => errors::try_again("a slot of the transaction stayed busy"),
             Err(Interruption::Retry(why)) => errors::try_again(why),
             Err(Interruption::Refused(error)) => error,
@@ -312,24 +337,48 @@ impl LoneProgram {
                     Arc::make_mut(&mut driver.history).note_lack_of_memory();
                     continue;
                 }
+                Err(Interruption::NeedsKeyspace) if let Some(query) = self.query.take() => {
+                    Box::pin(driver.answer_query(&query)).await?;
+                    self.retries_until = None;
+                    continue;
+                }
                 result => result?,
             };
             self.has_written |= has_written;
-            let Some(Checkpoint { records, next }) = self.checkpoint.take() else { return Ok(()) };
-            driver.transactor.context.metrics.transactions.splits.increment(u64::from(has_written));
+            let Some(Checkpoint { records, flush, proto }) = self.checkpoint.take() else {
+                return Ok(());
+            };
             let history = Arc::make_mut(&mut driver.history);
-            history.listing.expire();
-            for record in records {
-                history.push(record);
-            }
+            records.into_iter().for_each(|record| history.push(record));
             driver.wanted = WantedKeys::new();
             self.retries_until = None;
-            if let Some(next) = next {
-                self.has_written |= next.command.spec.is_write();
-                let record = driver.transactor.run_on_keyspace(*next, history).await?;
-                history.push(record);
+            self.has_written = true;
+            Box::pin(driver.flush(flush, proto)).await?;
+        }
+    }
+
+    /// Begins, continues or ends the rehearsal after a valid run. Returns `false` if the run is none,
+    /// and needs none.
+    fn rehearse(&mut self, driver: &mut Driver<'_>, completion: &Completion) -> bool {
+        let Some(Checkpoint { records, flush, .. }) = &completion.checkpoint else {
+            let Rehearsal::Running(history) = &self.rehearsal else { return false };
+            driver.history = Arc::clone(history);
+            driver.limits.deadline = driver.transactor.programs.script_limits().deadline;
+            self.rehearsal = Rehearsal::Passed;
+            return true;
+        };
+        match self.rehearsal {
+            Rehearsal::Passed => return false,
+            Rehearsal::Running(..) => {}
+            Rehearsal::Due => {
+                self.rehearsal = Rehearsal::Running(Arc::clone(&driver.history));
             }
         }
+        let history = Arc::make_mut(&mut driver.history);
+        records.iter().for_each(|record| history.push(record.clone()));
+        history.push(Record::new(&flush.borrowed_args(), Bytes::from_static(b"+OK\r\n")));
+        history.keyspace.assume_flush(flush);
+        true
     }
 
     /// Records what a valid run shows about the next runs of its script.
@@ -394,6 +443,8 @@ impl LoneProgram {
         let pace = self.pace;
         let Driver { now, random_seed, scope, .. } = *driver;
         let mut source = LockedSource::of(attempt);
+        source.rehearsed =
+            matches!(self.rehearsal, Rehearsal::Running(..)).then(|| Arc::clone(&history));
         let run = move |programs: &Programs, source: &mut LockedSource| {
             let options = RunOptions::of(&program, &history, now, random_seed);
             let options = RunOptions { pace, scope, ..options };
@@ -427,59 +478,5 @@ impl LoneProgram {
         };
         let run = thread.run(programs, move |programs| run(programs, &mut source));
         tokio::join!(biased; run, serve_keys).0.ok_or(Interruption::Retry(NODE_STOPPING))
-    }
-}
-
-impl Transactor {
-    /// Runs a command that a script called and that covers the whole keyspace, such as `SCAN` or
-    /// `FLUSHDB`. Returns the command with its reply, for the script's history.
-    async fn run_on_keyspace(
-        &self,
-        program: Program,
-        history: &mut History,
-    ) -> Result<Record, Interruption> {
-        let Program { command: OwnedCommand { spec, db, args }, proto, reply_limit: room, .. } =
-            program;
-        let borrowed: Vec<&[u8]> = args.iter().map(|arg| &**arg).collect();
-        let scan = as_scan(spec, &borrowed);
-        let mut sent = args.clone();
-        if let Some(scan) = &scan {
-            sent.extend(["count".into(), history.page_count(scan).to_string().into()]);
-        }
-        let mut reply = self.reply_of(OwnedCommand { spec, db, args: sent }, proto, room).await;
-        // These two errors are not passed to the script, which could not handle them: the command
-        // may or may not have written.
-        if outcome_of(&reply) == OperationOutcome::Unknown {
-            return Err(Interruption::Unknown(
-                "a FLUSHDB or FLUSHALL that the script called was not acknowledged",
-            ));
-        }
-        if outcome_of(&reply) == OperationOutcome::NotExecuted {
-            return Err(Interruption::Retry(NO_PRIMARY));
-        }
-        if let Some(scan) = scan {
-            let mut portion = Vec::new();
-            let mut encoder = Encoder::new(&mut portion, proto);
-            if history.begin_page(&self.context.store, db, &scan, &reply, &mut encoder) {
-                reply = portion.into();
-            }
-        }
-        // Fetch the names that the script's further `KEYS` commands will probably need.
-        if let (Id::Keys, [_, pattern]) = (spec.id, &*borrowed)
-            && let Some(wider) = history.listing.widen(db, pattern)
-        {
-            let command = OwnedCommand { spec, db, args: vec!["keys".into(), wider.into()] };
-            history.listing.store(&self.reply_of(command, Proto::Resp2, LISTING_BYTES_MAX).await);
-        }
-        Ok(Record::new(&borrowed, reply))
-    }
-
-    async fn reply_of(&self, command: OwnedCommand, proto: Proto, reply_limit: usize) -> Bytes {
-        let OwnedCommand { spec, db, args } = command;
-        let options = ReplyOptions { proto, port: Port::Client, reply_limit };
-        let reply = run_standalone(&self.context, spec, db, &args, options, |call, out| {
-            self.keyspace.start_keyspace_command(call, out)
-        });
-        reply.await
     }
 }

@@ -18,7 +18,8 @@
 //!    replicas have acknowledged each finish, the home **forgets** the commit record (module
 //!    `forget`).
 //!
-//! Module `commit` lists the transactions that skip some of these steps.
+//! Module `commit` lists the transactions that skip some of these steps. One with
+//! `keyspace_commands`, such as `KEYS`, first takes the `keyspace_lock`.
 //!
 //! A `lone` program takes these steps by itself. Programs that contend for keys, or that one
 //! connection has pipelined, wait in a `queue`, and take them together as a `group_commit`. If
@@ -55,6 +56,8 @@ mod forget;
 mod forward;
 pub(crate) mod group_commit;
 pub(crate) mod inquiry;
+mod keyspace_commands;
+mod keyspace_lock;
 mod leader;
 mod lone;
 mod long_script;
@@ -71,16 +74,18 @@ use std::time::Duration;
 use anchors::Anchors;
 use chickadee_base::resp::errors;
 use chickadee_peer::wire::transaction::TransactionId;
+use chickadee_system::runtime::clock::within;
 use contention::Contention;
 use forget::FinishedCommits;
 use queue::GroupQueues;
 use recovery::IntentRecovery;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::context::NodeContext;
 use crate::execution::executor::SlotExecutor;
 use crate::execution::locks::KeyLocks;
 use crate::execution::program::Programs;
+use crate::execution::program::scripts::CounterGuard;
 use crate::failover::roles::Roles;
 use crate::limits::TRANSACTIONS_MAX;
 use crate::peers::links::Links;
@@ -102,6 +107,8 @@ pub(crate) struct Transactions {
     /// waits for them.
     running: AtomicUsize,
     contention: Contention,
+    /// The slots in which a wave has recently found a key taken.
+    pub(crate) reserved: Contention,
     queues: Mutex<GroupQueues>,
     anchors: Mutex<Anchors>,
     /// Bounds the submissions that are being forwarded from or to this node.
@@ -110,6 +117,7 @@ pub(crate) struct Transactions {
     /// outcome, which must not keep the receipts of other writes.
     proposed_calls: Arc<CallIds>,
     intent_recovery: IntentRecovery,
+    keyspace_holders: keyspace_lock::KeyspaceHolders,
 }
 
 impl Transactions {
@@ -128,11 +136,13 @@ impl Transactions {
             permits: Semaphore::new(TRANSACTIONS_MAX),
             running: AtomicUsize::default(),
             contention: Contention::new(),
+            reserved: Contention::new(),
             queues: Mutex::default(),
             anchors: Mutex::default(),
             forwards: Semaphore::new(TRANSACTIONS_MAX),
             proposed_calls: Arc::default(),
             intent_recovery: IntentRecovery::default(),
+            keyspace_holders: keyspace_lock::KeyspaceHolders::default(),
         })
     }
 
@@ -143,6 +153,16 @@ impl Transactions {
     /// Returns the counter of the work that an orderly stop waits for.
     pub(crate) const fn running(&self) -> &AtomicUsize {
         &self.running
+    }
+
+    /// Waits until this node may start another transaction.
+    pub(crate) async fn permit_within(&self, timeout: Duration) -> Option<SemaphorePermit<'_>> {
+        within(timeout, self.permits.acquire()).await?.ok()
+    }
+
+    /// Counts work that an orderly stop waits for, until the result is dropped.
+    pub(crate) fn count_running(&self) -> CounterGuard<'_> {
+        CounterGuard::on(&self.running)
     }
 
     /// Returns the number of transactions and long scripts in flight at this node.

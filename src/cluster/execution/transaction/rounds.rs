@@ -23,7 +23,7 @@ use crate::context::transfer_time;
 use crate::execution::executor::participant::PendingRound;
 use crate::execution::program::steps::WantedKeys;
 use crate::execution::program::write_buffer::SlotWrites;
-use crate::limits::{BUNDLE_MAX, FAILOVER_TIMEOUT, REFERENCED_VALUE_MIN};
+use crate::limits::{BUNDLE_MAX, REFERENCED_VALUE_MIN};
 use crate::peers::link::peer_health::Liveness;
 use crate::peers::link::quorum::acknowledgements;
 use crate::peers::peer_calls::ticket_of;
@@ -262,13 +262,7 @@ impl<'c> Messenger<'c> {
             let node = target.node.unwrap_or(view.me);
             if target.failover && !requests.contains(&node) {
                 requests.push(node);
-                if node == view.me {
-                    transactor.roles.failover(*slot, FAILOVER_TIMEOUT).await;
-                } else if transactor.calls.answers_ping(node).await {
-                    let request = Request::Failover(*slot).encode();
-                    // The result of the failover becomes visible in the answer to the next request.
-                    drop(transactor.calls.call(node, &request, true, Duration::ZERO).await);
-                }
+                transactor.calls.request_failover(node, *slot).await;
             }
             nodes.push(node);
         }

@@ -24,8 +24,11 @@ impl Ownership {
         let _one_at_a_time = self.roles.lock_view();
         let me = self.context.options.me;
         let store = &self.roles.roster_store;
-        let (answer, roster) =
-            store.update(|it| (it.votes.handle(me, request), Arc::clone(it.votes.roster())));
+        let (answer, roster) = store.update(|it| {
+            let answer = it.votes.handle(me, request);
+            self.roles.lease.review(me, &it.votes);
+            (answer, Arc::clone(it.votes.roster()))
+        });
         if roster.id != self.context.view().roster.id {
             self.apply_roster(roster, true);
         }
@@ -39,6 +42,7 @@ impl Ownership {
         self.roles.roster_store.update(|stored| {
             stored.votes = Votes::new(Arc::clone(&roster));
             stored.snapshot = Some(SnapshotMark::void());
+            self.roles.lease.review(self.context.options.me, &stored.votes);
         });
         self.roles.old_copies.void();
         self.apply_roster(roster, Rule::LoserSetsAside.is_broken());
@@ -47,6 +51,9 @@ impl Ownership {
     /// `continues` says whether the copies of this node belong to the roster's history.
     fn apply_roster(&self, roster: Arc<Roster>, continues: bool) {
         let last = self.context.view();
+        if last.roster.voters != roster.voters {
+            self.roles.lease.note_other_voters(self.context.clock.now());
+        }
         let last_links = self.links.by_node.load_full();
         let links = self.update_links(&last.table, &roster);
         let view = Arc::new(View::build(Arc::clone(&last.table), roster, &links, Some(&last)));

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use chickadee_base::types::{Slot, Term};
+use chickadee_peer::wire::leg::ReservedKey;
 use chickadee_peer::wire::message::{SlotEvents, SlotFloor};
 use chickadee_store::Moment;
 
@@ -30,6 +31,8 @@ pub(crate) struct ClaimAttempt {
     pub(super) remembered: Term,
     /// The floors that other nodes have logged for the slots.
     pub(super) floors: Vec<SlotFloor>,
+    /// The keys that other nodes have reserved in the slots.
+    pub(super) reserved: Vec<ReservedKey>,
 }
 
 /// The number of `Terms` requests that this node has received. Such a request claims slots, and
@@ -55,6 +58,7 @@ impl Ownership {
             events: BTreeMap::new(),
             remembered: Term::default(),
             floors: Vec::new(),
+            reserved: Vec::new(),
         }
     }
 

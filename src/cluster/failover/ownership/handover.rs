@@ -10,7 +10,7 @@
 //!    acknowledged write.
 //! 3. Under each slot's lock, B gives up the role and records A as its successor.
 //! 4. B waits until its queue for A has drained. It then answers with the term, the clock, the
-//!    watermarks and its roster, and says which holders have every write.
+//!    watermarks, the reserved keys and its roster, and says which holders have every write.
 //! 5. A takes the role under the next term, if it knows that roster, and so every holder.
 //!
 //! | failure | result |
@@ -200,9 +200,10 @@ impl Ownership {
             if was_primary {
                 expiries.report(&self.observers.events, &shard, slot, self.context.wall());
             }
+            let reserved = self.key_locks.reserved_keys(&mut shard, slot);
             drop(shard);
             self.roles.hints().set(slot, requester, 0);
-            handed_over.push(SlotHandover { slot, term, clock, watermarks, holders });
+            handed_over.push(SlotHandover { slot, term, clock, watermarks, holders, reserved });
         }
         if !handed_over.is_empty() {
             for handover in &handed_over {
@@ -273,6 +274,7 @@ impl Ownership {
                 }
             }
             if in_sync {
+                self.key_locks.adopt_reservations(handover.reserved.iter().copied());
                 // This node's roster may have holders that `from` did not replicate to.
                 let is_known = |node| handover.holders.iter().any(|(known, _)| *known == node);
                 let lacks = |node| node != from && !is_known(node);

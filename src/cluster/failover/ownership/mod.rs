@@ -27,6 +27,7 @@
 //! - `quiet`: the cheaper rounds of a cluster in which nothing changes.
 //! - `mass_join`: the work that is delayed or omitted when many nodes start at once.
 //! - `use_counts`: the eviction state that moves with a handover.
+//! - `lease_renewal`: the lease under which this node reads.
 //! - `attempt`, `terms`, `take`: taking a slot that has no primary.
 //! - `handover`, `pending_handovers`: taking a slot from its primary.
 //! - `progress`, `agreement`: status.
@@ -41,6 +42,7 @@ mod clocks;
 mod consult;
 mod exchange;
 pub(crate) mod handover;
+pub(crate) mod lease_renewal;
 mod mass_join;
 mod pacing;
 mod pending_handovers;
@@ -78,6 +80,7 @@ use crate::copies::recovery::CopyTransfer;
 use crate::copies::replication::{Replication, Replicator};
 use crate::events::observers::Observers;
 use crate::events::publisher::summaries::Summaries;
+use crate::execution::locks::KeyLocks;
 use crate::failover::roles::Roles;
 use crate::peers::links::Links;
 use crate::peers::peer_calls::PeerCalls;
@@ -90,6 +93,7 @@ pub(crate) struct Ownership {
     roles: Arc<Roles>,
     replication: Arc<Replication>,
     summaries: Arc<Summaries>,
+    key_locks: Arc<KeyLocks>,
 
     /// Slots whose handover was requested and not answered yet.
     pending_handovers: PendingHandovers,
@@ -118,6 +122,7 @@ impl Ownership {
         roles: &Arc<Roles>,
         replication: &Arc<Replication>,
         summaries: &Arc<Summaries>,
+        key_locks: &Arc<KeyLocks>,
         clock: Arc<SteadyClock>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -127,6 +132,7 @@ impl Ownership {
             roles: Arc::clone(roles),
             replication: Arc::clone(replication),
             summaries: Arc::clone(summaries),
+            key_locks: Arc::clone(key_locks),
             pending_handovers: PendingHandovers::default(),
             claims: ClaimCounter::default(),
             has_new_loss: AtomicBool::new(false),

@@ -16,7 +16,6 @@ use super::round::effect::{
 };
 use crate::fault_injection::Rule;
 use crate::peers::link::Link;
-use crate::view::View;
 
 /// Begins a round under the current view, and carries out its first effects.
 pub(super) fn begin_round(ownership: &Ownership, notice: Option<RoundNotice>) -> Round {
@@ -92,7 +91,7 @@ fn run_effect(ownership: &Ownership, round: &mut Round, effect: Effect) {
             round.handle_plan(RoundPlan { plan, primary: own.primary, peers }, &epoch(ownership));
         }
         Effect::StartPlan(plan) => {
-            let start = start_plan(ownership, round.view(), &plan);
+            let start = start_plan(ownership, round, &plan);
             round.handle_plan_started(*plan, start);
         }
         Effect::CompareCopies(copies) => {
@@ -115,7 +114,11 @@ fn epoch(ownership: &Ownership) -> Epoch {
 
 /// Carries out the local part of a plan: drops unwanted copies, and records the handovers that it
 /// will request as pending.
-fn start_plan(ownership: &Ownership, view: &View, RoundPlan { plan, .. }: &RoundPlan) -> PlanStart {
+fn start_plan(
+    ownership: &Ownership,
+    round: &Round,
+    RoundPlan { plan, .. }: &RoundPlan,
+) -> PlanStart {
     for slot in plan.listings.iter() {
         ownership.context.store.lock(slot).header_mut(slot).copy.forget_terms();
     }
@@ -132,9 +135,13 @@ fn start_plan(ownership: &Ownership, view: &View, RoundPlan { plan, .. }: &Round
         (*of, ownership.pending_handovers.begin(*of, slots.clone()))
     };
     let handovers = plan.handovers.iter().map(begin).collect();
-    let next_phase = ownership.follow_phase(plan.progress, view);
+    let next_phase = ownership.follow_phase(plan.progress, round.view());
     ownership.publish_progress(plan.progress);
-    PlanStart { handovers, next_phase, attempt: ownership.attempt() }
+    let awaits_lease = !plan.takes.is_empty() && {
+        let asked = round.reachable();
+        ownership.roles.has_granted_lease(|node| asked.contains(&node))
+    };
+    PlanStart { awaits_lease, handovers, next_phase, attempt: ownership.attempt() }
 }
 
 /// Compares other nodes' copies with this node's, and records their terms.

@@ -42,6 +42,7 @@ impl Ownership {
             // A replica that was short of memory may have dropped keys without an event.
             let events = attempt.events.get(&slot).filter(|it| it.live_keys <= header.keys());
             let reported_until = events.map(|it| it.reported_until);
+            self.observers.changes.note_all(&*self.context.clock);
             self.observers.events.note_taken(slot, self.context.wall(), reported_until);
             self.announce_term(&shard, slot, &mut attempt.to_drive);
             self.roles.reports().changed();
@@ -124,6 +125,8 @@ impl Ownership {
         let salvaged = lock(&self.salvaged).intersection(takes);
         lock(&self.salvaged).subtract(&salvaged);
         self.repeat_flushes(&salvaged, attempt);
+        let reserved = attempt.reserved.drain(..).filter(|key| takes.contains(key.slot));
+        self.key_locks.adopt_reservations(reserved.chain(self.key_locks.waves.keys_in(takes)));
         takes.iter().for_each(|slot| self.take_free(slot, attempt));
         self.roles.count_taken_over(slots);
         self.context.metrics.cluster.failovers.increment(from_unreachable as u64);

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use chickadee_base::types::{SlotSet, Term};
+use chickadee_base::types::{NodeId, SlotSet, Term};
 use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::message::{CopyDescription, Response, Terms};
 
@@ -19,9 +19,23 @@ use crate::limits::REPORT_TIMEOUT;
 
 impl Reconciler {
     /// Answers a claim. A sealed node first revokes its mark, or the next write would strike it.
-    pub(crate) fn serve_claim(&self, slots: SlotSet, claims: Vec<u32>) -> ServerAnswer {
+    pub(crate) fn serve_claim(
+        &self,
+        claimant: NodeId,
+        slots: SlotSet,
+        claims: Vec<u32>,
+    ) -> ServerAnswer {
         let ownership = Arc::clone(&self.ownership);
-        let answer = move || Response::Terms(ownership.describe_copies(&slots, &claims)).encode();
+        let answer = move || {
+            // The leases come first: once they have ended, no further key can be reserved.
+            let is_asked = |node: NodeId| node == claimant || claims.contains(&node.tag());
+            let awaits_lease = ownership.roles.has_granted_lease(is_asked);
+            let mut terms = ownership.describe_copies(&slots, &claims);
+            if awaits_lease {
+                terms.taken = slots;
+            }
+            Response::Terms(terms).encode()
+        };
         if !self.roles.gate.stage().is_sealed {
             return ServerAnswer::Now(answer());
         }
@@ -77,6 +91,7 @@ impl Ownership {
             floors,
             remembered,
             roster: view.table.formed.then_some(view.roster.id),
+            reserved: self.key_locks.waves.keys_in(slots),
         }
     }
 }

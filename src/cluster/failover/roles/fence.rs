@@ -238,6 +238,10 @@ impl Roles {
         self.fence.last_tick.fetch_max(millis(now), Ordering::SeqCst);
         let _shows_that_the_node_runs = self.context.running_clock.now();
         self.observers.waits.expire_wakeups();
+        let is_answering = |node| {
+            node == self.context.options.me || self.links.is_answering(&self.context.view(), node)
+        };
+        self.observers.events.gates.expire(now, is_answering);
     }
 
     /// Drops the roles that a stopping node could not hand over. Its replicas still take writes.
@@ -274,6 +278,7 @@ impl Roles {
             }
             debug_assert!(!header.copy.is_primary(), "a fence leaves no primary role");
         });
+        self.lease.fail_waiters();
         self.fence.finish_dropping();
         // This call marks the outcome of all queued writes as unknown. It misses none: once a role
         // is dropped, every write made under it is already in a replication queue.

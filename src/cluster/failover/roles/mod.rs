@@ -9,6 +9,7 @@
 //! - `snapshot_seal`, `old_copies`: the copies of a snapshot, and those that are not current.
 //! - `writes`: whether the cluster has ever held a key.
 //! - `flush_log`: the flushes that the snapshot lacks.
+//! - `quorum_lease`: the time for which no other node can have taken this node's roles.
 //! - `fence`, `timer_lag`: dropping all roles after an absence.
 //! - `active_syncs`, `watermarks`, `custody`: the state of this node's copies.
 //! - `stats`: the statistics that the members report.
@@ -22,6 +23,7 @@ pub(crate) mod fence;
 pub(crate) mod flush_log;
 mod hints;
 pub(crate) mod old_copies;
+pub(crate) mod quorum_lease;
 mod reachability;
 mod redirects;
 pub(crate) mod reports;
@@ -65,6 +67,7 @@ pub(crate) struct Roles {
     /// The slot reports of this node and of its peers.
     reports: SlotReports,
     fence: Fence,
+    pub(crate) lease: quorum_lease::QuorumLease,
     pub(crate) roster_store: roster_store::RosterStore,
     standing: Mutex<standing::Standing>,
     /// The slots for which no primary can be expected soon.
@@ -108,6 +111,9 @@ impl Roles {
         stored: Option<roster_store::StoredRoster>,
     ) -> Arc<Self> {
         let is_sealed = stored.as_ref().is_some_and(roster_store::StoredRoster::is_sealed);
+        let lease = quorum_lease::QuorumLease::new(context.clock.now());
+        let votes = stored.as_ref().map(|it| it.votes.clone()).unwrap_or_default();
+        lease.review(context.options.me, &votes);
         Arc::new(Self {
             context: Arc::clone(context),
             links: Arc::clone(links),
@@ -116,6 +122,7 @@ impl Roles {
             mapped: ArcSwap::default(),
             reports: SlotReports::new(context.options.generation),
             fence: Fence::new(context.clock.now()),
+            lease,
             roster_store: roster_store::RosterStore::new(stored, Arc::clone(&context.clock)),
             standing: Mutex::new(standing::Standing::new(context.options.former.clone())),
             unserved: ArcSwap::default(),

@@ -38,6 +38,12 @@ impl Votes {
         self.accepted.is_some()
     }
 
+    /// Returns whether this node has accepted a change of the voters, which may be decided.
+    pub(crate) fn may_have_other_voters(&self) -> bool {
+        let changes_voters = |change| self.roster.amended(change).voters != self.roster.voters;
+        self.accepted.as_ref().is_some_and(|(_, change)| changes_voters(change))
+    }
+
     /// Returns a ballot above `outbid_by`, and above every one that this node has promised.
     pub(crate) fn next_ballot(&self, me: NodeId, outbid_by: Option<Ballot>) -> Ballot {
         let highest = self.promised.max(outbid_by).map_or(0, |ballot| ballot.round);

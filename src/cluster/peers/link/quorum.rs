@@ -65,6 +65,8 @@ struct AckState {
     /// Whether the wait for a copy has ended without its answer.
     is_missed: bool,
     hold: Option<LeaseHold>,
+    /// The counters of the reads that wait for the same verdict.
+    observers: Vec<Arc<AckCounter>>,
 }
 
 /// The delay of a verdict while a copy may read the old value under a lease. It ends when all
@@ -73,8 +75,6 @@ struct AckState {
 struct LeaseHold {
     end: TimerInstant,
     timer: Option<Pin<Box<Sleep>>>,
-    /// The counters of other replies that wait for the same moment.
-    observers: Vec<Arc<AckCounter>>,
 }
 
 /// A write that was executed on this node. Its reply is valid once enough copies have acknowledged
@@ -85,11 +85,36 @@ pub struct PendingWrite {
     /// The time to wait for acknowledgements, which is longer for a large value.
     timeout: Duration,
     is_leased: bool,
+    /// Whether the operation has only read, and waits for another write or for a lease.
+    is_read: bool,
+    /// A further wait. It only delays the verdict of a write, while a read needs both.
+    gate: Option<Arc<AckCounter>>,
 }
 
 impl PendingWrite {
     pub(crate) const fn new(acks: Arc<AckCounter>, timeout: Duration) -> Self {
-        Self { acks, timeout, is_leased: false }
+        Self { acks, timeout, is_leased: false, is_read: false, gate: None }
+    }
+
+    /// Creates the wait of an operation that has changed nothing.
+    pub(crate) const fn of_read(acks: Arc<AckCounter>, timeout: Duration) -> Self {
+        Self { acks, timeout, is_leased: false, is_read: true, gate: None }
+    }
+
+    /// Returns whether the operation has changed nothing, and so may run again.
+    pub(crate) const fn is_read(&self) -> bool {
+        self.is_read
+    }
+
+    /// Delays the verdict of `write` until `gate` has one.
+    pub(crate) fn behind(write: Option<Self>, gate: Arc<AckCounter>, timeout: Duration) -> Self {
+        let write = write.unwrap_or_else(|| Self::new(AckCounter::new(0, 0), timeout));
+        Self { gate: Some(gate), ..write }
+    }
+
+    /// Returns whether the reply waits for more than the replicas.
+    pub(crate) const fn is_gated(&self) -> bool {
+        self.gate.is_some()
     }
 
     /// Returns whether `acks` is this write's counter.
@@ -104,10 +129,15 @@ impl PendingWrite {
 
     /// Returns the verdict, or `None` if there is none yet.
     pub(crate) fn verdict(&self) -> Option<Verdict> {
-        if self.acks.is_confirmed.load(Ordering::Acquire) {
-            return Some(Verdict::Enough);
+        match (self.acks.verdict(), &self.gate) {
+            (Some(Verdict::Enough), Some(gate)) if self.is_read => gate.verdict(),
+            (verdict, _) => verdict,
         }
-        lock(&self.acks.state).released_verdict()
+    }
+
+    /// Makes a read wait for `other` too.
+    pub(crate) fn and(self, other: Self) -> Self {
+        Self { gate: Some(other.acks), ..self }
     }
 
     /// Records whether the write's slot was under a read lease.
@@ -123,6 +153,9 @@ impl PendingWrite {
     /// Returns the identity of the write's counter, if one copy is left to answer, and its
     /// acknowledgement completes the write.
     pub(crate) fn awaiting_last_copy(&self) -> Option<*const AckCounter> {
+        if self.is_read || self.is_gated() {
+            return None;
+        }
         let state = lock(&self.acks.state);
         matches!(*state, AckState { needed: 1, waiting: 1, verdict: None, is_missed: false, .. })
             .then(|| Arc::as_ptr(&self.acks))
@@ -154,10 +187,27 @@ impl PendingWrite {
     }
 
     fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
-        if self.acks.is_confirmed.load(Ordering::Acquire) {
+        ready!(self.acks.poll(context));
+        self.gate.as_ref().map_or(Poll::Ready(()), |gate| gate.poll(context))
+    }
+}
+
+impl AckCounter {
+    #[inline]
+    fn verdict(&self) -> Option<Verdict> {
+        if self.is_confirmed() {
+            Some(Verdict::Enough)
+        } else {
+            lock(&self.state).released_verdict()
+        }
+    }
+
+    #[inline]
+    fn poll(&self, context: &mut Context<'_>) -> Poll<()> {
+        if self.is_confirmed.load(Ordering::Acquire) {
             return Poll::Ready(());
         }
-        let mut state = lock(&self.acks.state);
+        let mut state = lock(&self.state);
         if let AckState { verdict: Some(_), hold: Some(hold), .. } = &mut *state {
             let timer = hold.timer.get_or_insert_with(|| Box::pin(sleep_until(hold.end)));
             if timer.as_mut().poll(context).is_ready() {
@@ -271,18 +321,34 @@ impl AckCounter {
     pub(crate) fn hold_until(&self, end: TimerInstant, is_missed: bool) {
         let mut state = lock(&self.state);
         state.is_missed |= is_missed;
-        state.hold = Some(LeaseHold { end, timer: None, observers: Vec::new() });
+        state.hold = Some(LeaseHold { end, timer: None });
     }
 
-    /// Returns a counter whose verdict is `Enough` once this one is no longer held; `None` if it is
-    /// not held now.
+    /// Returns whether an answer has completed the write.
+    #[inline]
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_confirmed.load(Ordering::Acquire)
+    }
+
+    /// Returns a counter that gets its verdict with this one; `None` if this one has it. That
+    /// verdict is `Enough`, unless the write may be lost.
     pub(crate) fn observer(&self, now: TimerInstant) -> Option<Arc<Self>> {
         let mut state = lock(&self.state);
-        let hold = state.hold.as_mut().filter(|hold| now < hold.end)?;
-        let observer = Self::new(0, 0);
-        observer.hold_until(hold.end, false);
-        hold.observers.push(Arc::clone(&observer));
+        let end = state.hold.as_ref().map(|hold| hold.end).filter(|end| now < *end);
+        if state.verdict.is_some() && end.is_none() {
+            return None;
+        }
+        let observer = Self::new(0, u8::from(state.verdict.is_none()));
+        if let Some(end) = end {
+            observer.hold_until(end, false);
+        }
+        state.observers.push(Arc::clone(&observer));
         Some(observer)
+    }
+
+    /// Ends a wait that no replica takes part in.
+    pub(crate) fn open(&self) {
+        self.record_answer(ApplyOutcome::InSync);
     }
 
     /// Counts a replica's answer.
@@ -329,8 +395,10 @@ impl AckState {
     }
 
     fn release(&mut self) {
-        let Some(hold) = self.hold.take() else { return };
-        for observer in hold.observers {
+        if self.hold.take().is_none() {
+            return;
+        }
+        for observer in &self.observers {
             lock(&observer.state).release();
         }
         if let Some(waker) = self.waker.take() {
@@ -353,6 +421,10 @@ impl AckState {
             debug_assert!(verdict != Verdict::Enough || self.needed == 0, "`Enough` too early");
             debug_assert!(verdict != Verdict::Short || self.waiting == 0, "`Short` too early");
             self.verdict = Some(verdict);
+            let shared = if verdict == Verdict::Deposed { verdict } else { Verdict::Enough };
+            for observer in &self.observers {
+                lock(&observer.state).decide(shared);
+            }
             if let Some(waker) = self.waker.take() {
                 waker.wake();
             }

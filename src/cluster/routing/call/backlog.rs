@@ -10,8 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
-use chickadee_command::CommandSpec;
-use chickadee_command::deletion::{Deletes, WriteOrder};
 use chickadee_peer::wire::operation::OperationReply;
 use chickadee_system::runtime::tasks::lock;
 
@@ -58,7 +56,6 @@ struct State {
     /// The number of the first entry.
     first: usize,
     entries: VecDeque<Entry>,
-    order: WriteOrder,
 }
 
 #[derive(Debug)]
@@ -66,8 +63,7 @@ struct Entry {
     class: RequestClass,
     /// Whether it waits for all earlier requests, whatever their class.
     waits: bool,
-    /// For each [`Deletes`], whether it or a command that may overlap it is such a write.
-    writes: [bool; 3],
+
     offer: Option<Offer>,
     reply: Option<OperationReply>,
     has_started: bool,
@@ -116,7 +112,6 @@ impl Backlog {
         let entry = Entry {
             class,
             waits: false,
-            writes: [false; 3],
             offer: None,
             reply: None,
             has_started: false,
@@ -128,22 +123,9 @@ impl Backlog {
         state.first + state.entries.len() - 1
     }
 
-    pub(super) fn set_order(&self, order: WriteOrder) {
-        lock(&self.state).order = order;
-    }
-
-    /// Makes a command wait if it would overlap a write that it must follow.
-    pub(crate) fn note_command(&self, number: usize, spec: &CommandSpec, deletes: Deletes) {
-        let mut state = lock(&self.state);
-        let follows = state.overlaps(number - state.first);
-        let earlier = if follows { state.entry(number - 1).writes } else { [false; 3] };
-        let waits = deletes.awaited(spec, state.order).iter().any(|it| earlier[*it as usize]);
-        let entry = state.entry(number);
-        entry.waits = waits;
-        if !waits {
-            entry.writes = earlier;
-        }
-        entry.writes[deletes as usize] |= spec.is_write();
+    /// Makes a request wait for all earlier ones.
+    pub(crate) fn keep_order(&self, number: usize) {
+        lock(&self.state).entry(number).waits = true;
     }
 
     pub(crate) fn offer(&self, number: usize, offer: Offer) {

@@ -15,6 +15,7 @@ use chickadee_system::runtime::buffer_pool::PooledBuffer;
 use chickadee_system::runtime::tasks::{BoxFuture, lock};
 use smallvec::SmallVec;
 
+use super::batch::Batch;
 use super::ordering::OrderGuard;
 use crate::routing::call::identity::OpenCall;
 
@@ -28,10 +29,15 @@ const IDLE_BUNDLES_MAX: usize = 4;
 
 /// Returns whether a command may be part of a bundle.
 pub(crate) const fn may_be_bundled(spec: &CommandSpec) -> bool {
-    matches!(spec.runs, Runs::Slot | Runs::FanOut(_)) && !spec.lengthens()
+    may_be_batched(spec) && !spec.lengthens()
 }
 
-/// The bundles of one connection.
+/// Returns whether a command may be part of a batch.
+pub(crate) const fn may_be_batched(spec: &CommandSpec) -> bool {
+    matches!(spec.runs, Runs::Slot | Runs::FanOut(_))
+}
+
+/// The bundles and the batch of one connection.
 #[derive(Default)]
 pub struct Bundles(pub(crate) Mutex<BundleList>);
 
@@ -61,6 +67,17 @@ pub(crate) struct BundleList {
     pub(crate) next: u32,
     /// The connection's slow log.
     pub(crate) slow_log: Option<RunTimeSink>,
+    pub(crate) batch: Option<BatchState>,
+}
+
+/// The batch of a connection. Its replies have positions as those of a bundle do.
+pub(crate) struct BatchState {
+    pub(crate) number: u32,
+    /// The number of commands whose replies were passed on.
+    pub(crate) answered: usize,
+    /// The batch, unless `wave` has it.
+    pub(crate) batch: Option<Box<Batch>>,
+    pub(crate) wave: Option<BoxFuture<'static, Box<Batch>>>,
 }
 
 pub(crate) struct Bundle {

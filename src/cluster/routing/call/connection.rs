@@ -9,14 +9,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chickadee_base::types::Slot;
-use chickadee_command::deletion::WriteOrder;
+
 use chickadee_command::{CommandSpec, Id};
 use chickadee_system::runtime::tasks::lock;
 use tokio::sync::Notify;
 
 use super::backlog::Backlog;
-use super::class::RequestClass;
+
 use super::ordering::{CommandOrder, OrderGuard, Route};
+
+use crate::limits::{WAVE_COMMANDS_MAX, WAVE_COMMANDS_MIN};
 
 /// The copies that may answer a connection's read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +29,17 @@ pub enum ReadScope {
     Single,
     /// Any copy, and other commands may follow.
     Pipelined,
+}
+
+/// The order that a command keeps with the others of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pipelining {
+    /// No other command is in flight with it. This is the default.
+    None,
+    /// The commands on one slot take effect in order.
+    BySlot,
+    /// All commands take effect in order.
+    Ordered,
 }
 
 /// The number of pipelined reads without two commands on one slot, after which a connection is
@@ -43,10 +56,15 @@ const PARTIAL_REPLIES_MAX: usize = 256 * 1024;
 pub struct ConnectionState {
     pub(crate) commands: CommandOrder,
     pub(crate) backlog: Backlog,
-    /// Whether the connection watches keys.
-    watches: AtomicBool,
+
     /// The [`ReadScope`] of the current command.
     read_scope: AtomicU8,
+    /// The [`Pipelining`] of the current command.
+    pipelining: AtomicU8,
+    /// The weight of the connection's batch, or 0 if it has none.
+    batch_weight: AtomicUsize,
+    /// The number of times that cuts have halved the length of a wave.
+    wave_halvings: AtomicU8,
     /// The number of reads since a command last followed another one on its slot.
     unchained_reads: AtomicU8,
     /// Whether a blocking command has found no data and is blocked.
@@ -136,7 +154,33 @@ impl ConnectionState {
 
     /// Returns the number of commands, or parts of commands, in flight.
     pub fn len(&self) -> usize {
-        self.commands.len()
+        self.commands.len() + self.batch_weight.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the connection has a batch, which its next command on keys must join.
+    #[inline]
+    pub fn has_batch(&self) -> bool {
+        self.batch_weight.load(Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn set_batch_weight(&self, weight: usize) {
+        self.batch_weight.store(weight, Ordering::Relaxed);
+    }
+
+    /// Returns the most commands of the next wave.
+    pub(crate) fn wave_len(&self) -> usize {
+        WAVE_COMMANDS_MAX >> self.wave_halvings.load(Ordering::Relaxed)
+    }
+
+    /// Halves that number after a wave that was cut, and doubles it after any other.
+    pub(crate) fn adapt_wave_len(&self, is_cut: bool) {
+        let halvings = self.wave_halvings.load(Ordering::Relaxed);
+        let halvings = if is_cut {
+            halvings + u8::from(self.wave_len() > WAVE_COMMANDS_MIN)
+        } else {
+            halvings.saturating_sub(1)
+        };
+        self.wave_halvings.store(halvings, Ordering::Relaxed);
     }
 
     /// Returns whether no command is in flight.
@@ -191,26 +235,19 @@ impl ConnectionState {
         self.backlog.is_open()
     }
 
-    /// Queues the commands that `start` starts in the backlog, where they may run as group commits.
-    pub fn with_backlog(&self, start: impl FnOnce()) {
-        let placeholder = self.backlog.push(RequestClass::Global);
-        start();
-        self.backlog.end(placeholder);
+    /// Records the order that the connection's next command keeps with its others.
+    #[inline]
+    pub fn set_pipelining(&self, pipelining: Pipelining) {
+        self.pipelining.store(pipelining as u8, Ordering::Relaxed);
     }
 
-    /// Sets the order that the backlog keeps among writes.
-    pub fn set_write_order(&self, order: WriteOrder) {
-        self.backlog.set_order(order);
-    }
-
-    /// Records whether the connection watches keys. If so, only primaries answer its reads: a
-    /// replica may have an older value than the watched one.
-    pub fn set_watching(&self, watches: bool) {
-        self.watches.store(watches, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_watching(&self) -> bool {
-        self.watches.load(Ordering::Relaxed)
+    #[inline]
+    pub(crate) fn pipelining(&self) -> Pipelining {
+        match self.pipelining.load(Ordering::Relaxed) {
+            0 => Pipelining::None,
+            1 => Pipelining::BySlot,
+            _ => Pipelining::Ordered,
+        }
     }
 
     /// Records which copies may answer the connection's next command, if it is a read.

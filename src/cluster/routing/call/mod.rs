@@ -1,11 +1,13 @@
 //! A client's command as the cluster layer receives it, and the result of starting it.
 
 pub(crate) mod backlog;
+pub(crate) mod batch;
 pub(crate) mod bundle;
 pub(crate) mod class;
 pub(crate) mod connection;
 pub(crate) mod hazard;
 pub(crate) mod identity;
+pub(crate) mod merge;
 pub(crate) mod operation;
 pub(crate) mod ordering;
 pub(crate) mod outcome;
@@ -13,11 +15,13 @@ pub(crate) mod owned_call;
 pub(crate) mod plan;
 pub(crate) mod program;
 pub(crate) mod retained;
+pub(crate) mod split;
 pub(crate) mod standalone;
-pub(crate) mod waves;
+pub(crate) mod wave;
 
 use std::sync::Arc;
 
+use bundle::may_be_batched;
 use bundle::{BundlePosition, Bundles};
 use bytes::Bytes;
 use chickadee_base::resp::{Encoder, Proto};
@@ -28,7 +32,7 @@ use chickadee_peer::wire::operation::{OperationReply, ReplyDetails, ReplyForm};
 use chickadee_peer::wire::raw::Args;
 use chickadee_store::KeyPlace;
 use chickadee_system::runtime::tasks::BoxFuture;
-use connection::ConnectionState;
+use connection::{ConnectionState, Pipelining};
 use plan::Port;
 
 use crate::peers::link::quorum::PendingWrite;
@@ -80,6 +84,17 @@ impl<'a> CommandCall<'a> {
             place: None,
             bundles: None,
         }
+    }
+
+    /// Returns the bundles of the connection, if the command joins its batch unless it can run at
+    /// once. A read that any copy may answer joins only one that is open.
+    #[inline]
+    pub(crate) fn batching(&self) -> Option<&'a Bundles> {
+        let Self { connection, spec, .. } = self;
+        let joins = connection.pipelining() == Pipelining::Ordered
+            && may_be_batched(spec)
+            && (spec.is_write() || !connection.accepts_replicas() || connection.has_batch());
+        self.bundles.filter(|_| joins)
     }
 
     /// Ends the command with an error reply.

@@ -25,8 +25,8 @@ pub(crate) enum ExecutionResult {
     /// or it had to restart too often: scripts run without the shard lock, and restart if a key
     /// that they have read changes.
     Long,
-    /// Not executed: it has to wait in the slot's queue for key locks. Either a transaction holds
-    /// its keys, or it would take an item for which a blocked client has been woken.
+    /// Not executed: it has to wait in the slot's queue for key locks. Either its keys are locked
+    /// or reserved, or a blocked client has been woken for one of them.
     Locked,
 }
 
@@ -58,14 +58,12 @@ pub(crate) struct ReplyTo<'a> {
     pub(crate) details: Option<&'a mut ReplyDetails>,
     /// The place for a large value of `GET`. If it is filled, `out` has only the value's header.
     pub(crate) lent: Option<&'a mut Option<Bytes>>,
-    /// Whether the reply goes to another node.
-    pub(crate) is_for_peer: bool,
 }
 
 impl<'a> ReplyTo<'a> {
     /// Creates a destination for a reply and its details.
     pub(crate) const fn detailed(out: &'a mut Vec<u8>, details: &'a mut ReplyDetails) -> Self {
-        Self { out, grows: None, details: Some(details), lent: None, is_for_peer: false }
+        Self { out, grows: None, details: Some(details), lent: None }
     }
 
     /// Appends an encoded reply, and stores its details.
@@ -96,13 +94,12 @@ impl<'a> ReplyTo<'a> {
             grows,
             details: self.details.as_deref_mut(),
             lent: self.lent.as_deref_mut(),
-            is_for_peer: self.is_for_peer,
         }
     }
 }
 
 impl<'a> From<&'a mut Vec<u8>> for ReplyTo<'a> {
     fn from(out: &'a mut Vec<u8>) -> Self {
-        Self { out, grows: None, details: None, lent: None, is_for_peer: false }
+        Self { out, grows: None, details: None, lent: None }
     }
 }

@@ -20,7 +20,7 @@
 //! Their replies are probably large, and only the earliest can be passed on to the client. While
 //! that client is backlogged, the connection is *throttled*: no waiting command starts.
 //!
-//! Across slots, `class`, `backlog` and `waves` decide the order.
+//! Across slots, `class`, `backlog` and `batch` decide the order.
 //!
 //! # Decision: a command names its primary's term
 //!

@@ -2,13 +2,16 @@
 
 use bytes::Bytes;
 use chickadee_base::resp::{Proto, errors};
-use chickadee_peer::wire::operation::{OperationOutcome, OperationReply, ReplyDetails};
+use chickadee_peer::wire::operation::{OperationReply, ReplyDetails};
 use chickadee_system::config::AcksShortfall;
 
 use super::{StartResult, error_reply};
 use crate::context::NodeContext;
 use crate::limits::PROGRAM_REPLY_CAPACITY;
 use crate::peers::link::quorum::{PendingWrite, Verdict, acknowledgements};
+
+/// The error for a read whose value may be outdated, or may be lost.
+const READ_UNCONFIRMED: &str = "this node may no longer be the primary of the key";
 
 /// Waits for a write's acknowledgements. The error says why its outcome is unknown.
 pub(crate) async fn verdict(
@@ -47,6 +50,9 @@ pub(crate) fn unknown_outcome(
     proto: Proto,
 ) -> Option<Bytes> {
     let why = outcome_of(context, awaited).err()?;
+    if awaited.is_read() {
+        return Some(error_reply(proto, &errors::try_again(READ_UNCONFIRMED)));
+    }
     context.metrics.cluster.outcome_unknown.increment(1);
     Some(error_reply(proto, &errors::outcome_unknown(why)))
 }
@@ -98,7 +104,7 @@ pub(crate) async fn acknowledged(
 ) -> OperationReply {
     acknowledgements(std::slice::from_ref(&awaited)).await;
     let error = unknown_outcome(context, &awaited, proto);
-    error.map_or(reply, |error| OperationReply::new(OperationOutcome::Unknown, error))
+    error.map_or(reply, OperationReply::from)
 }
 
 /// Returns the error for a command that was bundled by mistake: the code that started it sends no

@@ -95,14 +95,15 @@ impl Coordinator {
         context: &mut Context<'_>,
         sink: ReplySink<'_>,
     ) -> Poll<()> {
-        let BundleList { all, slow_log, .. } = &mut *lock(&bundles.0);
+        let BundleList { all, slow_log, batch, .. } = &mut *lock(&bundles.0);
+        batch.take_if(|batch| self.poll_batch(batch, context, slow_log.as_ref(), sink).is_ready());
         all.retain_mut(|bundle| {
             if bundle.sent.is_none() {
                 self.send_bundle(bundle, false);
             }
             self.poll_bundle(bundle, context, slow_log.as_ref(), sink).is_pending()
         });
-        if all.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        if all.is_empty() && batch.is_none() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Sends a bundle if it is open. `is_early` says that its connection may pipeline more commands
@@ -197,7 +198,7 @@ impl Coordinator {
     }
 
     /// Makes the retry of an operation report its duration.
-    fn timed<R: ReplyForm>(
+    pub(super) fn timed<R: ReplyForm>(
         &self,
         retry: BoxFuture<'static, R>,
         envelope: &Envelope<'_>,
@@ -234,7 +235,7 @@ fn log_operation(operation: Option<Envelope<'_>>, took: Duration, slow_log: &Run
 }
 
 /// Classifies the part of a bundle's answer that has no reply.
-fn failure_of(answer: &Answer, part: &[u8]) -> AttemptResult {
+pub(super) fn failure_of(answer: &Answer, part: &[u8]) -> AttemptResult {
     AttemptResult::without_reply(match (answer, part.split_first()) {
         (Ok(_), Some((&RESPONSE, response))) => Ok(Response::decode(response)),
         // The node may have refused the whole bundle.

@@ -15,20 +15,20 @@ use chickadee_peer::wire::operation::{OperationContext, ReplyDetails};
 use chickadee_store::Access;
 
 use super::Coordinator;
-use super::merge::ReplyMerger;
 use super::pending_parts::{PendingParts, RemoteOperation};
 use super::send::Routed;
-use super::split::{CommandPart, CommandSplitter, OwnedArgs};
 use crate::execution::locks::snapshot_read::may_be_torn;
 use crate::execution::primary::execute::Disposition;
 use crate::failover::roles::route::Target;
 use crate::limits::{BUNDLE_PART_MAX, FAN_OUT_MAX, FAN_OUT_STEP};
 use crate::peers::link::quorum::{PendingWrite, acknowledgements};
 use crate::routing::call::connection::PartialReply;
+use crate::routing::call::merge::ReplyMerger;
 use crate::routing::call::operation::{Operation, ReplyTo};
 use crate::routing::call::ordering::{CommandOutcome, OrderGuard, Predecessors};
 use crate::routing::call::outcome::unknown_outcome;
 use crate::routing::call::program::Program;
+use crate::routing::call::split::{CommandPart, CommandSplitter, OwnedArgs};
 use crate::routing::call::{CommandCall, StartResult, args_len, operation_of};
 
 /// A split command whose first parts have been started.
@@ -56,7 +56,7 @@ impl Coordinator {
     /// At most [`FAN_OUT_MAX`] parts are in flight at a time, and the task yields after every
     /// [`FAN_OUT_STEP`] keys. Every part has its position in the connection's command order before
     /// this returns.
-    pub(crate) fn start_fan_out(
+    pub(super) fn start_fan_out(
         self: &Arc<Self>,
         call: &CommandCall<'_>,
         context: &OperationContext,
@@ -72,7 +72,8 @@ impl Coordinator {
             self.send_open(earlier);
         }
         let total = parts.total();
-        let wants_intent_age = call.spec.id.has(Property::SnapshotRead) && total > 1;
+        let wants_intent_age =
+            call.spec.id.has(Property::SnapshotRead) && total > 1 && context.reservation.is_none();
         let nodes = self.context.view.load().placement.members().len();
         let node_share = total.min(FAN_OUT_MAX) / nodes.max(1);
         let mut fan_out = FanOut {
@@ -87,6 +88,9 @@ impl Coordinator {
         };
         if !context.wants_lookup {
             fan_out.merged.omit_lookups();
+        }
+        if call.spec.is_write() {
+            fan_out.merged.expect_writes();
         }
         self.start_step(call, &mut fan_out);
         let FanOut { parts, guards, merged, in_flight, written, began, .. } = &mut fan_out;

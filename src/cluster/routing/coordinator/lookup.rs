@@ -7,6 +7,7 @@ use chickadee_command::Id;
 use chickadee_peer::wire::message::SlotOperation;
 use chickadee_peer::wire::operation::NO_CONTEXT;
 use chickadee_peer::wire::raw::Args;
+use chickadee_system::config::ReadPolicy;
 use chickadee_system::runtime::tasks::Executor;
 
 use super::Coordinator;
@@ -21,7 +22,7 @@ pub struct KeyLookup<'a> {
     pub db: Db,
     /// The key.
     pub key: &'a [u8],
-    /// Whether a replica may answer, if `client.reads` allows it.
+    /// Whether a replica may answer, if `client.library_reads` allows it.
     pub accepts_replica: bool,
 }
 
@@ -53,8 +54,13 @@ impl Coordinator {
         let now = self.context.wall();
         let operation =
             Operation { spec, slot_op: &slot_op, context: &NO_CONTEXT, now, place: Some(&place) };
+        let accepts_replica =
+            accepts_replica && self.context.options.library_reads == ReadPolicy::Nearest;
         if self.roles.hints().is_own(slot_op.slot) {
-            matches!(self.executor.execute_locally(operation, out.into()), ExecutionResult::Done)
+            let executed = self.executor.execute_unreleased(operation, out.into());
+            matches!(executed, ExecutionResult::Done)
+                && self.roles.has_lease()
+                && (accepts_replica || !self.executor.replication.has_write_in_flight(slot_op.slot))
         } else {
             accepts_replica && self.executor.replica_reader.read_for(thread, operation, out.into())
         }

@@ -13,22 +13,30 @@
 //! The module `primary` continues the path. For a command with several keys, and for a script,
 //! `dispatch` first asks the module `call::plan` whether it runs at one slot.
 //!
+//! The commands of a pipeline join a `batch`, which runs as a series of `wave`s. Each node gets its
+//! share of a wave as a `leg`. `many_keys`, `wide` and `priority_pop` make single commands atomic.
+//!
 //! A command has one of three outcomes: executed; certainly not executed (`TRYAGAIN`, which the
 //! client may retry); or `outcome unknown`, for a write that was sent, was not answered, and is not
 //! safe to repeat.
 
+mod batch;
 pub(crate) mod bundle;
 mod delete_match;
 mod fanout;
+mod leg;
 pub(crate) mod lookup;
-pub(crate) mod merge;
+mod many_keys;
 pub(crate) mod multi;
 mod pending_parts;
+mod priority_pop;
 mod retry;
 mod send;
-pub(crate) mod split;
+
 mod transaction;
 pub(crate) mod watch;
+mod wave;
+mod wide;
 
 use std::sync::Arc;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chickadee_base::resp::Proto;
 use chickadee_base::types::Db;
-use chickadee_command::pubsub::is_message;
+
+use chickadee_command::CommandSpec;
 use chickadee_command::table::parse::keys;
-use chickadee_command::{CommandSpec, Runs};
 
 use super::watch::WatchedKey;
 use crate::routing::call::connection::ConnectionState;
@@ -66,12 +66,4 @@ impl Transaction {
             span.with_keys(keys(spec, &args))
         })
     }
-}
-
-/// Returns whether a command splits a transaction into parts: it runs alone, after all earlier
-/// commands have finished. That holds for commands over the whole keyspace or all nodes, except
-/// messages. The result is also `true` for scripts, so a caller that can run a script within a part
-/// must check for scripts itself.
-pub(crate) const fn splits(spec: &CommandSpec) -> bool {
-    matches!(spec.runs, Runs::Keyspace | Runs::Nodes | Runs::Script) && !is_message(spec)
 }

@@ -21,12 +21,12 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
 use super::Coordinator;
-use super::merge::ReplyMerger;
-use super::split::{CommandPart, CommandSplitter};
 use crate::limits::{BUNDLE_MAX, REFERENCED_VALUE_MIN};
 use crate::routing::call::CommandCall;
 use crate::routing::call::bundle::{Bundle, BundlePosition, BundleReply, BundledCommand};
+use crate::routing::call::merge::ReplyMerger;
 use crate::routing::call::ordering::{OrderGuard, Route};
+use crate::routing::call::split::{CommandPart, CommandSplitter};
 
 /// The parts whose replies are awaited.
 #[derive(Default)]

@@ -6,9 +6,9 @@
 //! cases. Each operation carries a size limit for its reply. The primary answers an error, and
 //! changes nothing, if the reply would exceed it.
 //!
-//! If the primary does not answer a read, an in-sync replica does. A read waits for a primary
-//! instead while its client watches keys, if it was pipelined with a write, or if another replica
-//! alone may have acknowledged a write.
+//! If the primary does not answer, a read waits for the failover, as a write does. If any copy may
+//! answer it, it turns to an in-sync replica instead, unless it was pipelined with a write, or
+//! another replica alone may have acknowledged a write.
 //!
 //! While a primary pauses or leaves, coordinators try its successor first, so that no write is in
 //! flight when it exits.
@@ -70,6 +70,8 @@ pub(crate) struct ProxiedCommand {
     /// Whether a node, or the connection to it, had no capacity for the command.
     was_busy: bool,
     has_inquired: bool,
+    /// The result of an inquiry that preceded the retries.
+    fate: Option<WriteFate>,
     /// Whether the command is a script that outlasts the call timeout.
     is_long: bool,
     slot: Slot,
@@ -115,12 +117,14 @@ pub(crate) enum AttemptResult {
     /// Waiting for a lock at the node. The coordinator must ask for the response in a further call,
     /// with this ticket number.
     Parked(u64),
+    /// Not executed: an operation of a leg would have to wait for its keys.
+    Locked,
     Failed(CallError),
 }
 
 impl AttemptResult {
     /// Returns whether the attempt leaves open if the operation has taken effect.
-    fn is_in_doubt(&self) -> bool {
+    pub(super) fn is_in_doubt(&self) -> bool {
         match self {
             Self::Reply(reply) => reply.details.outcome == OperationOutcome::Unknown,
             Self::Failed(error) => !error.is_not_executed(),
@@ -134,6 +138,7 @@ impl AttemptResult {
             Ok(Some(Response::NotPrimary(hint))) => Self::NotPrimary(hint),
             Ok(Some(Response::MemoryBusy)) => Self::MemoryBusy,
             Ok(Some(Response::Long)) => Self::Long,
+            Ok(Some(Response::Locked)) => Self::Locked,
             Ok(Some(Response::Parked(ticket))) => Self::Parked(ticket),
             Ok(Some(Response::Unsupported)) => Self::Failed(CallError::not_understood()),
             // Any other answer leaves open whether the operation ran.
@@ -176,6 +181,7 @@ impl Coordinator {
             perhaps_executed: false,
             was_busy: false,
             has_inquired: false,
+            fate: None,
             is_long: false,
             slot,
             proto,
@@ -187,6 +193,17 @@ impl Coordinator {
             timeout,
             deadline: self.context.clock.now() + timeout,
             pause: BACKOFF_MIN,
+        }
+    }
+}
+
+impl Coordinator {
+    /// Asks the next replica to take over a slot whose primary is unresponsive, and waits until it
+    /// has decided.
+    pub(super) async fn await_failover(&self, slot: Slot) {
+        let target = self.roles.route_to_primary(&self.context.view(), slot);
+        if let Some(node) = target.node.filter(|_| target.failover) {
+            self.calls.request_failover(node, slot).await;
         }
     }
 }
@@ -222,7 +239,11 @@ impl ProxiedCommand {
                 && last.as_ref().is_some_and(|(_, tried)| tried.is_in_doubt())
             {
                 let is_queued = self.turn.hold_followers();
-                match Box::pin(self.inquire(id)).await {
+                let fate = match self.fate.take() {
+                    Some(fate) => fate,
+                    None => Box::pin(self.inquire(id)).await,
+                };
+                match fate {
                     WriteFate::Executed(reply) if !reply.is_empty() => return self.replay(reply),
                     WriteFate::NotExecuted => {
                         restarts_timeout = is_queued && !self.has_timed_out();
@@ -265,7 +286,10 @@ impl ProxiedCommand {
                 return self.give_up();
             }
             let mut addressee = next.unwrap_or_else(|| self.coordinator.roles.route(self.slot));
-            addressee.failover &= !needs_primary;
+            if addressee.failover && needs_primary {
+                Box::pin(self.coordinator.await_failover(self.slot)).await;
+                addressee.failover = false;
+            }
             last = Some((addressee, self.try_at(addressee).await));
         }
     }
@@ -308,6 +332,16 @@ impl ProxiedCommand {
             }
         }
         self.coordinator.transactor.inquire(self.slot, &call, index, written).await
+    }
+
+    /// Finds out whether an attempt that has `failed` may have taken effect. Call this before
+    /// [`Self::retry`].
+    pub(super) async fn may_have_run(&mut self, failed: &AttemptResult) -> bool {
+        let Some(id) = self.identity.clone().filter(|_| failed.is_in_doubt()) else {
+            return failed.is_in_doubt() && self.spec.is_write();
+        };
+        let fate = self.inquire(id).await;
+        !matches!(self.fate.insert(fate), WriteFate::NotExecuted)
     }
 
     /// Ends the command with the reply from its receipt.
@@ -374,19 +408,21 @@ impl ProxiedCommand {
                     return ControlFlow::Break(self.fail(&error.to_string()));
                 }
             }
+            AttemptResult::Locked => return ControlFlow::Continue(Some(addressee)),
             AttemptResult::Failed(_) | AttemptResult::Parked(_) => {}
         }
         ControlFlow::Continue(None)
     }
 
-    /// Returns whether the command is a read that only the primary may answer. There are two cases.
-    /// If the connection watches keys, a replica may lack the version that `WATCH` recorded. If the
+    /// Returns whether the command is a read that only the primary may answer. That is the default,
+    /// because a replica knows no reservations. And if the
     /// read follows an answered write on its slot and `acks` is `quorum`, a replica may lack that
     /// write.
     fn needs_primary(&self) -> bool {
         let is_quorum = self.coordinator.context.options.acks == Acks::Quorum;
         !self.spec.is_write()
-            && (self.turn.connection().is_watching() || is_quorum && self.turn.follows_write())
+            && (!self.turn.connection().accepts_replicas()
+                || is_quorum && self.turn.follows_write())
     }
 
     /// Updates the routing hints after a refusal. Returns the hinted primary to try immediately,
@@ -622,6 +658,7 @@ mod tests {
 
     use super::*;
     use crate::routing::call::CommandCall;
+    use crate::routing::call::connection::ReadScope;
     use crate::tests::{handle_beside, node, table};
 
     #[test]
@@ -652,11 +689,9 @@ mod tests {
         fn serve_bulk(&self, _from: Caller, _stream: BulkStream) {}
     }
 
-    /// A replica could return a value older than the version that `WATCH` recorded at the primary.
-    /// `EXEC` would then find that version unchanged and succeed, although the client had read a
-    /// stale value.
+    /// A replica knows no reservations, and may lack the version that `WATCH` has recorded.
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_watches_keys_reads_nothing_from_a_replica() {
+    async fn a_read_turns_to_a_replica_only_if_any_copy_may_answer() {
         let network = MemoryNetwork::new();
         let primary = NodeId(1);
         let slot = slot_of(b"k");
@@ -666,7 +701,8 @@ mod tests {
         handle.state.context.store.lock(slot).header_mut(slot).copy = SlotCopy::IN_SYNC;
         network.join(primary, Arc::new(FixedReplyPeer(None)));
         // From the second iteration on, the primary is known to be unresponsive.
-        for (watches, expected) in [(true, "-TRYAGAIN"), (true, "-TRYAGAIN"), (false, "$-1")] {
+        let only_primary = (ReadScope::Primary, "-TRYAGAIN");
+        for (scope, expected) in [only_primary, only_primary, (ReadScope::Single, "$-1")] {
             handle.state.roles.hints().set(slot, primary, 1);
             let args = [&b"get"[..], b"k"];
             let connection = Arc::default();
@@ -677,7 +713,7 @@ mod tests {
                 &connection,
                 handle.state.wall(),
             );
-            connection.set_watching(watches);
+            connection.set_read_scope(scope);
             let started = handle.start_standalone(&call, &mut out);
             let reply = handle.finish(started, out, Proto::Resp2).await;
             assert!(reply.starts_with(expected.as_bytes()), "{reply:?}");

@@ -20,6 +20,7 @@ use super::retry::identify;
 use crate::failover::roles::route::Target;
 use crate::fault_injection::Rule;
 use crate::peers::link::quorum::PendingWrite;
+use crate::routing::call::bundle::BundlePosition;
 use crate::routing::call::operation::{ExecutionResult, Operation, ReplyTo};
 use crate::routing::call::ordering::{Predecessors, Route};
 use crate::routing::call::standalone::run_standalone;
@@ -75,6 +76,11 @@ impl Coordinator {
         slot: Slot,
         reply: ReplyTo<'_>,
     ) -> StartResult<R> {
+        if call.connection.has_batch()
+            && let Some(position) = self.try_batch(call, context, slot)
+        {
+            return StartResult::Bundled(position);
+        }
         let send = |context: &OperationContext, target, before| {
             self.send_to_primary(call, context, slot, target, before)
         };
@@ -124,8 +130,9 @@ impl Coordinator {
             }
             Predecessors::MustFinish => Target::default(),
         };
-        if target.failover && !spec.is_write() && call.connection.is_watching() {
-            target.failover = false;
+        if target.failover && !spec.is_write() && !call.connection.accepts_replicas() {
+            // The read waits for the failover, in the retry loop.
+            target = Target::default();
         }
         if target.node == Some(me) {
             slot_op.failover = target.failover;
@@ -147,6 +154,17 @@ impl Coordinator {
             }
         }
         Routed::Sent(send(context, target, before))
+    }
+
+    /// Adds an operation to the batch of its connection, if it belongs there.
+    #[inline]
+    fn try_batch(
+        &self,
+        call: &CommandCall<'_>,
+        context: &OperationContext,
+        slot: Slot,
+    ) -> Option<BundlePosition> {
+        Some(self.add_to_batch(call, call.batching()?, |batch| batch.push(call, context, slot)))
     }
 
     /// Runs a read at this node's replica, or else chooses the node that answers it.
@@ -184,6 +202,9 @@ impl Coordinator {
         target: Target,
         before: Predecessors,
     ) -> StartResult<R> {
+        if let Some(position) = self.try_batch(call, context, slot) {
+            return StartResult::Bundled(position);
+        }
         let mut slot_op = operation_of(call, slot);
         (slot_op.failover, slot_op.term) = (target.failover, target.term);
         if let Some(place) = self.add_to_bundle(call, context, &slot_op, target.route()) {

@@ -6,9 +6,11 @@
 //! taken for a client that has disconnected while waiting. If the primary moves or dies, the client
 //! has to join again but keeps its position, which depends on the command's arrival time.
 //!
-//! On the client port the keys may be in several slots. The command then tries one key after the
-//! other, and waits at all their slots. A stream read does not stop at the first stream with
-//! entries, but merges all that fit in the reply.
+//! On the client port the keys may be in several slots. The command then waits at all their slots.
+//! A pop takes from the first key that exists (`coordinator::priority_pop`), and `XREAD` reads all
+//! streams at one instant. If a primary refuses that, they run as transactions. `XREADGROUP` reads
+//! one stream after the other, so that its consumers do not wait for each other. A stream read
+//! merges all streams that fit in the reply.
 //!
 //! A stream's `$` is resolved to the last id before the wait.
 //!
@@ -47,6 +49,9 @@ use crate::routing::coordinator::watch::are_equal;
 const COARSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The interval of those ticks. It divides a second.
 const TICK_NANOS: u32 = 40_000_000;
+
+/// The attempts of a pop over several keys before it runs as a transaction.
+const POP_ATTEMPTS: u32 = 3;
 
 /// The function that starts one attempt of a blocking command.
 type AttemptFn =
@@ -225,31 +230,103 @@ impl BlockingCommand {
         };
         let args = self.owned.command.borrowed_args();
         let spec = self.owned.command.spec;
-        let proto = self.owned.proto;
         let is_split = has_waited || is_split(&self.owned.call(&args, &self.dispatcher.context));
-        let parts: Vec<Vec<&[u8]>> = if is_split && blocking::may_split(spec) {
+        let mut parts: Vec<Vec<&[u8]>> = if is_split && blocking::may_split(spec) {
             blocking::split_by_key(spec, &args)
         } else {
-            vec![args]
+            vec![args.clone()]
         };
-        let mut of_streams = Vec::new();
+        if self.kind == Kind::Stream {
+            return self.read_streams(&parts, has_waited).await;
+        }
+        let is_absent =
+            |args: &Vec<_>| keys(spec, args).any(|key| of_key(key).is_some_and(can_skip));
+        while parts.pop_if(|args| is_absent(args)).is_some() {}
+        let is_first_absent = parts.first().is_some_and(is_absent);
+        self.pop(parts, is_first_absent, has_waited).await
+    }
+
+    /// Returns whether a reply makes the command go on to its other keys, or keep waiting.
+    fn is_skipped(&self, reply: &[u8], has_waited: bool) -> bool {
+        has_waited
+            && reply.starts_with(b"-WRONGTYPE")
+            && blocking::waits_despite_wrong_type(self.owned.command.spec)
+    }
+
+    /// Runs the first of `parts` that finds an item. Each is the command for one of its keys.
+    async fn pop(
+        &self,
+        mut parts: Vec<Vec<&[u8]>>,
+        mut is_first_absent: bool,
+        has_waited: bool,
+    ) -> Bytes {
+        let OwnedCall { command, connection, context, proto, reply_limit, .. } = &self.owned;
+        let mut attempts = 0;
+        while !parts.is_empty() && !connection.is_withdrawn() {
+            let popped = if !is_first_absent || parts.len() == 1 {
+                is_first_absent = true;
+                Some((0, self.reply_to(command.spec, &parts[0], *reply_limit).await))
+            } else if attempts < POP_ATTEMPTS {
+                attempts += 1;
+                let call = self.owned.call(&parts[0], &self.dispatcher.context);
+                Box::pin(self.dispatcher.coordinator.pop_first(&call, context, &parts)).await
+            } else {
+                let reply =
+                    self.reply_to(command.spec, &command.borrowed_args(), *reply_limit).await;
+                return if self.is_skipped(&reply, has_waited) {
+                    null_reply(*proto)
+                } else {
+                    reply
+                };
+            };
+            match popped {
+                Some((position, reply)) if self.is_skipped(&reply, has_waited) => {
+                    parts.remove(position);
+                    attempts = 0;
+                }
+                // Another client has emptied the key meanwhile, or the first one was missing.
+                Some((position, reply)) if is_null(&reply) && position + 1 < parts.len() => {}
+                Some((_, reply)) => return reply,
+                None => {}
+            }
+        }
+        null_reply(*proto)
+    }
+
+    /// Runs `parts`, each of which reads one stream or is the whole command, and merges the replies.
+    async fn read_streams(&self, parts: &[Vec<&[u8]>], has_waited: bool) -> Bytes {
+        let OwnedCall { command, connection, context, proto, port, .. } = &self.owned;
+        let spec = command.spec;
         let mut room = self.owned.reply_limit;
-        for args in parts.into_iter().take_while(|_| !self.owned.connection.is_withdrawn()) {
-            if keys(spec, &args).any(|key| of_key(key).is_some_and(can_skip)) {
+        let mut known = Vec::new().into_iter();
+        if parts.len() > 1 && !spec.is_write() && *port == Port::Client {
+            let call = self.owned.call(&parts[0], &self.dispatcher.context);
+            let read = self.dispatcher.coordinator.read_together(&call, context, parts);
+            let Some(replies) = Box::pin(read).await else {
+                let reply = self.reply_to(spec, &command.borrowed_args(), room).await;
+                return if self.is_skipped(&reply, has_waited) {
+                    null_reply(*proto)
+                } else {
+                    reply
+                };
+            };
+            known = replies.into_iter();
+        }
+        let mut of_streams = Vec::new();
+        for args in parts.iter().take_while(|_| !connection.is_withdrawn()) {
+            let reply = match known.next() {
+                Some(reply) if reply.len() > room && !of_streams.is_empty() => break,
+                Some(reply) => reply,
+                None => self.reply_to(spec, args, room).await,
+            };
+            if is_null(&reply) || self.is_skipped(&reply, has_waited) {
                 continue;
             }
-            let reply = self.reply_to(spec, &args, room).await;
-            let is_wrong_type = reply.starts_with(b"-WRONGTYPE");
-            let is_skipped =
-                has_waited && is_wrong_type && blocking::waits_despite_wrong_type(spec);
-            if is_null(&reply) || is_skipped {
-                continue;
-            }
-            let is_stream = self.kind == Kind::Stream && !reply.starts_with(b"-");
+            let is_stream = !reply.starts_with(b"-");
             // An error is the whole reply only if no earlier stream had entries, or if `XREAD`
             // finds a wrong type. Entries that were already delivered to a group must reach the
             // consumer.
-            let ends_all = is_wrong_type && !spec.is_write();
+            let ends_all = reply.starts_with(b"-WRONGTYPE") && !spec.is_write();
             if !is_stream && (of_streams.is_empty() || ends_all) {
                 return reply;
             }
@@ -260,9 +337,9 @@ impl BlockingCommand {
             room = left;
         }
         if of_streams.is_empty() {
-            null_reply(proto)
+            null_reply(*proto)
         } else {
-            merge_stream_replies(of_streams, proto)
+            merge_stream_replies(of_streams, *proto)
         }
     }
 
@@ -351,7 +428,7 @@ fn merge_stream_replies(replies: Vec<Bytes>, proto: Proto) -> Bytes {
     out.into()
 }
 
-/// Returns whether the keys are in several slots and must be tried one after the other.
+/// Returns whether the keys are in several slots, and the command can be split by key.
 fn is_split(call: &CommandCall<'_>) -> bool {
     let slots = keys(call.spec, call.args).map(slot_of);
     call.port == Port::Client && blocking::may_split(call.spec) && !are_equal(slots)

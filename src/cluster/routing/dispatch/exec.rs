@@ -1,12 +1,11 @@
 //! `EXEC`: the commands that a client has queued since `MULTI`.
 //!
-//! The commands normally run as one *piece*: a sequence of commands that executes atomically. A
-//! piece within one slot is one operation at that slot's primary, and any other piece is a
-//! transaction under key locks.
+//! The commands run as one *piece*, which is atomic. A piece within one slot is one operation at that
+//! slot's primary, and any other is a transaction under key locks.
 //!
-//! A command that no lock can cover, such as `KEYS` or `FLUSHDB`, ends the current piece and runs
-//! alone. In a `MULTI` without `WATCH`, a piece over several slots also ends when it grows too
-//! large, so that bulk loads work.
+//! Commands about scripts, functions and channels use no keys, and run before the piece. On the
+//! cluster port, a command such as `DBSIZE` is about one node, which no lock covers. It ends the
+//! current piece and runs alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,8 +14,10 @@ use bytes::Bytes;
 use chickadee_base::limits::READ_AHEAD_MAX;
 use chickadee_base::resp::{Encoder, Proto, elements, errors, is_null};
 use chickadee_base::types::Db;
+use chickadee_command::CommandSpec;
 use chickadee_command::lookups::Lookups;
 use chickadee_command::pubsub::is_message;
+use chickadee_command::rights::Rights;
 use chickadee_command::script_trace::ScriptTrace;
 use chickadee_command::table::parse::{keys, reads_other_keys};
 use chickadee_command::{Id, OwnedCommand, Runs, transaction};
@@ -28,7 +29,7 @@ use futures_util::future::join;
 use super::Dispatcher;
 use super::pipeline::BacklogGuard;
 use crate::events::publisher::audience::ChannelQuery;
-use crate::limits::ATOMIC_KEYS_MAX;
+use crate::limits::{PUBLISHING_COMMANDS_MAX, SCRIPT_CHANGES_MAX};
 use crate::routing::call::class::RequestClass;
 use crate::routing::call::connection::ConnectionState;
 use crate::routing::call::outcome::run_to_reply;
@@ -36,14 +37,13 @@ use crate::routing::call::plan::{KeySpan, Plan, Port, plan};
 use crate::routing::call::program::Program;
 use crate::routing::call::standalone::run_standalone;
 use crate::routing::call::{CommandCall, ReplyOptions, args_len, error_reply};
-use crate::routing::coordinator::multi::{Queued, Transaction, splits};
+use crate::routing::coordinator::multi::{Queued, Transaction};
 use crate::routing::coordinator::watch::{WatchedKey, watches};
 use crate::routing::transient_memory::MEMORY_BUSY;
 
-/// In a `MULTI` without `WATCH`, a piece over several slots ends once the size of its arguments
-/// reaches the transient memory limit divided by this number.
-const WORKSPACE_PART: usize = 4;
-
+/// The error for a `MULTI` whose watches would not hold until its last command on keys.
+const UNWATCHABLE: &str = "ERR a command on the whole keyspace can precede commands on keys after \
+                           WATCH only on the client port";
 /// The size in bytes up to which a `MULTI` publishes its messages as part of its commit. It then
 /// runs as a script does, and has to stay well within a script's limits.
 const PUBLISHING_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -99,6 +99,8 @@ struct Piece {
     channels: Vec<(usize, ChannelQuery)>,
     /// The messages that are published after the piece instead, with their positions.
     messages: Vec<(usize, OwnedCommand)>,
+    /// The commands that list keys for a user who may not see all, with the encoded rights.
+    restricted: Vec<(usize, &'static CommandSpec, Bytes)>,
 }
 
 /// One `EXEC` in flight.
@@ -182,6 +184,7 @@ impl Piece {
             spelled: BTreeSet::new(),
             channels: Vec::new(),
             messages: Vec::new(),
+            restricted: Vec::new(),
         }
     }
 
@@ -202,6 +205,11 @@ impl Piece {
             self.span = self.span.with_keys([name]);
             self.keys += 1;
         }
+        if spec.runs == Runs::Keyspace {
+            self.span = KeySpan::ManySlots;
+            let rights = context.and_then(|context| context.rights_of(0));
+            self.restricted.extend(rights.map(|it| (position, spec, Bytes::copy_from_slice(it))));
+        }
         if reads_other_keys(spec, &borrowed) {
             self.span = self.span.with_patterns();
         }
@@ -216,17 +224,12 @@ impl Execution {
     /// Runs all commands. An `Err` is the complete reply to `EXEC`, which replaces the array of
     /// replies. It is returned only if no earlier piece has run.
     async fn run(&mut self, commands: Vec<Queued>, watched: &[WatchedKey]) -> Result<(), Bytes> {
-        let bytes_max = self.dispatcher.context.transient_memory.limit() / WORKSPACE_PART;
+        self.check_watches(&commands, watched).await?;
         let defers_messages = Self::defers_messages(&commands);
         let mut piece = Piece::new(watched);
-        piece.args.commands.reserve(commands.len().min(ATOMIC_KEYS_MAX));
-        piece.positions.reserve(commands.len().min(ATOMIC_KEYS_MAX));
+        piece.args.commands.reserve(commands.len());
+        piece.positions.reserve(commands.len());
         for (position, command) in commands.into_iter().enumerate() {
-            let is_full = piece.keys >= ATOMIC_KEYS_MAX || piece.bytes >= bytes_max;
-            if is_full && self.is_spread(&piece) && watched.is_empty() && command.spec().is_some() {
-                self.dispatcher.context.metrics.transactions.splits.increment(1);
-                self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
-            }
             let context = self.contexts.get(&position);
             match command {
                 Queued::Done(reply) => self.replies[position] = reply,
@@ -246,7 +249,13 @@ impl Execution {
                         Err(error) => self.replies[position] = error_reply(self.proto, error),
                     }
                 }
-                Queued::Command { spec, db, args } if splits(spec) => {
+                Queued::Command { spec, db, args }
+                    if spec.runs == Runs::Nodes && !is_message(spec) =>
+                {
+                    self.await_turn().await?;
+                    self.run_alone(position, OwnedCommand { spec, db, args }).await;
+                }
+                Queued::Command { spec, db, args } if self.splits(spec) => {
                     self.run_piece(std::mem::replace(&mut piece, Piece::new(&[]))).await?;
                     self.run_alone(position, OwnedCommand { spec, db, args }).await;
                     self.has_begun = true;
@@ -267,13 +276,54 @@ impl Execution {
         self.run_piece(piece).await
     }
 
+    /// Returns whether a command ends the current piece. A script that gets here has no slot.
+    fn splits(&self, spec: &CommandSpec) -> bool {
+        spec.runs == Runs::Script || spec.runs == Runs::Keyspace && self.port == Port::Cluster
+    }
+
+    /// Makes sure that no command takes effect if a watched key has changed.
+    async fn check_watches(
+        &mut self,
+        commands: &[Queued],
+        watched: &[WatchedKey],
+    ) -> Result<(), Bytes> {
+        if watched.is_empty() {
+            return Ok(());
+        }
+        let specs = || commands.iter().filter_map(Queued::spec);
+        let is_alone = |spec: &&CommandSpec| spec.runs == Runs::Keyspace && self.splits(spec);
+        let uses_keys =
+            |spec: &CommandSpec| matches!(spec.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script);
+        if specs().skip_while(|spec| !is_alone(spec)).any(uses_keys) {
+            return Err(error_reply(self.proto, UNWATCHABLE));
+        }
+        if specs().any(|spec| spec.runs == Runs::Nodes && !is_message(spec)) {
+            self.await_turn().await?;
+            let reply = self.reply_of(&mut Piece::new(watched)).await;
+            if !reply.bytes.starts_with(b"*0") {
+                return Err(reply.bytes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the connection's earlier requests, for an `EXEC` that joins no group commit.
+    async fn await_turn(&mut self) -> Result<(), Bytes> {
+        if !std::mem::replace(&mut self.has_turn, true)
+            && let Some(error) = self.dispatcher.await_turn(&self.guard, self.proto).await
+        {
+            return Err(error.bytes);
+        }
+        Ok(())
+    }
+
     /// Returns whether messages are published after their piece, and not as part of its commit.
     fn defers_messages(commands: &[Queued]) -> bool {
         let size = |command: &Queued| match command {
             Queued::Command { args, .. } => args.iter().map(Bytes::len).sum(),
             Queued::Done(_) => 0_usize,
         };
-        commands.len() > ATOMIC_KEYS_MAX
+        commands.len() > PUBLISHING_COMMANDS_MAX
             || commands.iter().map(size).sum::<usize>() > PUBLISHING_BYTES_MAX
     }
 
@@ -319,7 +369,11 @@ impl Execution {
                 (Some(_), None) => {}
             }
             let is_array = matches!(*reply.bytes, [b'*', b'0'..=b'9', ..]);
-            if is_array && audience.is_none() && piece.positions.len() == self.replies.len() {
+            if is_array
+                && audience.is_none()
+                && piece.restricted.is_empty()
+                && piece.positions.len() == self.replies.len()
+            {
                 self.whole = Some(reply.bytes);
                 return Ok(());
             }
@@ -329,6 +383,9 @@ impl Execution {
                     self.reply_limit = self.reply_limit.saturating_sub(reply.bytes.len());
                     for (position, reply) in piece.positions.iter().zip(replies) {
                         self.replies[*position] = reply;
+                    }
+                    for (position, spec, rights) in &piece.restricted {
+                        self.hide_names(*position, spec, rights);
                     }
                     for (position, query) in &piece.channels {
                         if let Some(count) =
@@ -356,6 +413,18 @@ impl Execution {
         Ok(())
     }
 
+    /// Removes the names of the keys that the encoded `rights` hide from the reply at `position`.
+    fn hide_names(&mut self, position: usize, spec: &CommandSpec, rights: &[u8]) {
+        let reply = &mut self.replies[position];
+        match Rights::decode(rights).map(|rights| rights.hide_names(spec, reply)) {
+            Some(Some(shown)) => *reply = shown.into(),
+            Some(None) => {}
+            None => {
+                *reply = error_reply(self.proto, "NOPERM the rights of the user could not be read")
+            }
+        }
+    }
+
     /// Runs the commands of a piece, and returns their replies as an array.
     async fn reply_of(&self, piece: &mut Piece) -> OperationReply {
         let Self { dispatcher, proto, port, reply_limit, connection, .. } = self;
@@ -363,6 +432,12 @@ impl Execution {
         let proto = *proto;
         let port = *port;
         let reply_limit = *reply_limit;
+        // Each key also counts as a change.
+        let is_too_large = piece.keys > SCRIPT_CHANGES_MAX / 2
+            || piece.bytes > dispatcher.context.transient_memory.limit();
+        if is_too_large && self.is_spread(piece) {
+            return error_reply(proto, errors::TRANSACTION_NEEDS_MEMORY).into();
+        }
         if !dispatcher.context.transient_memory.has_capacity(piece.bytes) {
             let error = error_reply(proto, &errors::try_again(MEMORY_BUSY));
             return OperationReply::new(OperationOutcome::NotExecuted, error);

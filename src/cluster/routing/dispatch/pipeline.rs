@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chickadee_base::resp::{Proto, errors};
-use chickadee_command::deletion::Deletes;
+
 use chickadee_command::pubsub::is_message;
 use chickadee_command::table::parse::keys;
 use chickadee_command::{OwnedCommand, Property, Runs};
@@ -22,7 +22,7 @@ use crate::execution::script::coordinator::{SourceLookup, spec_with_text};
 use crate::execution::transaction::group_commit::STALLED;
 use crate::routing::call::backlog::Offer;
 use crate::routing::call::class::RequestClass;
-use crate::routing::call::connection::ConnectionState;
+use crate::routing::call::connection::{ConnectionState, Pipelining};
 use crate::routing::call::operation::ReplyTo;
 use crate::routing::call::outcome::{acknowledged, run_to_reply};
 use crate::routing::call::owned_call::OwnedCall;
@@ -170,8 +170,9 @@ impl Dispatcher {
         context: &OperationContext,
     ) -> StartResult<OperationReply> {
         let guard = self.join_backlog(call.connection, class_of(call));
-        let deletes = Deletes::of(call.spec, call.args, call.now);
-        call.connection.backlog.note_command(guard.number, call.spec, deletes);
+        if call.connection.pipelining() == Pipelining::Ordered && !is_message(call.spec) {
+            call.connection.backlog.keep_order(guard.number);
+        }
         let span = span_of(call);
         let owned = OwnedCall::of(call, context);
         let dispatcher = Arc::clone(self);

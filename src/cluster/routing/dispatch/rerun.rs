@@ -18,8 +18,8 @@ use crate::routing::call::operation::ReplyTo;
 use crate::routing::call::outcome::run_to_reply;
 use crate::routing::call::owned_call::OwnedCall;
 use crate::routing::call::plan::{KeySpan, Plan, Port, plan};
+use crate::routing::call::split::OwnedArgs;
 use crate::routing::call::{CommandCall, StartResult};
-use crate::routing::coordinator::split::OwnedArgs;
 
 /// The reason why a script runs again.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -139,9 +139,10 @@ impl Dispatcher {
 impl Turn {
     /// Wakes the clients. The turn ends when they have run their commands, or have gone.
     fn grant(turn: Option<Self>, awaited: &Awaited) {
-        let Some(Self { mut place, clients }) = turn else { return };
+        let Some(Self { place, clients }) = turn else { return };
+        let place = Arc::new(place);
         for client in clients {
-            drop(client.send(Wakeup { slot: awaited.slot, _turn: Box::new(place.take()) }));
+            drop(client.send(Wakeup { slot: awaited.slot, _turn: Box::new(Arc::clone(&place)) }));
         }
     }
 }

@@ -73,7 +73,7 @@ impl Dispatcher {
         }
         match call.spec.runs {
             Runs::Slot => self.resolve_slot(call, context, out),
-            Runs::FanOut(merge) => self.coordinator.start_fan_out(call, context, merge, out),
+            Runs::FanOut(merge) => self.coordinator.start_many_keys(call, context, merge, out),
             Runs::Keyspace | Runs::Nodes if let Some(rights) = context.rights_of(0) => {
                 self.start_restricted(call, rights, out)
             }

@@ -196,6 +196,7 @@ impl KeyspaceCommands {
                 let mut write_batch = self.key_locks.flush_slot(&mut shard, slot, db, version);
                 self.observers.events.mark(Marker::SlotFlushed);
                 self.observers.waits.keys_flushed();
+                self.observers.changes.note_all(&*self.context.clock);
                 write_batch.end(shard.header_mut(slot).copy.count_write());
                 self.replication.queue_write(&view, slot, &write_batch, &mut to_drive)
             };

@@ -21,7 +21,7 @@ use chickadee_command::table::parse::{keys, only_key};
 use chickadee_command::{CommandSpec, Flags, Property, Runs};
 use chickadee_peer::wire::reads::{ReadSample, ReportedRead};
 use chickadee_store::{Shard, USES_MAX};
-use chickadee_system::config::ReadPolicy;
+
 use chickadee_system::runtime::tasks::{Executor, lock};
 use chickadee_usage::{NAME_MAX, fingerprint};
 use smallvec::SmallVec;
@@ -49,9 +49,8 @@ struct InspectedKey<'k> {
 impl ReplicaReader {
     /// Returns whether a command is a read that any copy can answer.
     #[inline]
-    fn suits_replicas(&self, spec: &CommandSpec) -> bool {
-        self.context.options.reads == ReadPolicy::Nearest
-            && matches!(spec.runs, Runs::Slot | Runs::FanOut(_))
+    fn suits_replicas(spec: &CommandSpec) -> bool {
+        matches!(spec.runs, Runs::Slot | Runs::FanOut(_))
             && spec.flags.has(Flags::READONLY)
             && !spec.is_write()
             && !spec.flags.has(Flags::BLOCKING)
@@ -85,7 +84,7 @@ impl ReplicaReader {
         let is_useful = near != primary
             && !set.contains(&me)
             && term != 0
-            && self.suits_replicas(spec)
+            && Self::suits_replicas(spec)
             && self.has_leases(view)
             && placement.replica_set(slot).all(|node| self.roles.is_serving(view, node));
         is_useful.then_some(Target { node: Some(near), term, failover: false })
@@ -125,7 +124,7 @@ impl ReplicaReader {
         reply: ReplyTo<'_>,
     ) -> bool {
         let slot = operation.slot_op.slot;
-        let terms = self.leases.terms(slot).filter(|_| self.may_use_lease(operation));
+        let terms = self.leases.terms(slot).filter(|_| Self::may_use_lease(operation));
         let is_served = terms.is_some_and(|terms| self.read_under(terms, operation, reply));
         if is_served && self.leases.want(slot) {
             self.start_renewals(thread);
@@ -138,7 +137,7 @@ impl ReplicaReader {
     pub(crate) fn request_lease(self: &Arc<Self>, view: &View, operation: Operation<'_, '_>) {
         let slot = operation.slot_op.slot;
         if view.placement.holds(view.me, slot)
-            && self.may_use_lease(operation)
+            && Self::may_use_lease(operation)
             && self.has_leases(view)
             && self.leases.want(slot)
         {
@@ -147,8 +146,8 @@ impl ReplicaReader {
     }
 
     #[inline]
-    fn may_use_lease(&self, Operation { spec, context, .. }: Operation<'_, '_>) -> bool {
-        self.suits_replicas(spec) && !context.receipt.is_some_and(|it| it.is_chained)
+    fn may_use_lease(Operation { spec, context, .. }: Operation<'_, '_>) -> bool {
+        Self::suits_replicas(spec) && !context.receipt.is_some_and(|it| it.is_chained)
     }
 
     fn read_under(

@@ -63,7 +63,7 @@ impl ReplicaReader {
         let clock = &self.context.clock;
         let known = lock(&self.leases.last_slots).get(&primary).cloned().unwrap_or_default();
         let request = Request::ReadLease(LeaseRequest { known: known.fingerprint(), damaged });
-        let end = clock.roughly() + READ_LEASE;
+        let began = clock.roughly();
         let asked_at = clock.wall();
         let call = self.calls.peers.call(primary, request.encode(), READ_LEASE);
         let Some(Ok(answer)) = within(READ_LEASE, call).await else { return };
@@ -76,6 +76,7 @@ impl ReplicaReader {
                 tracked_up_to: lease.tracked_up_to,
                 reports_all_hits: lease.wants_all_hits || self.may_evict_soon(),
             };
+            let end = began + lease.duration.min(READ_LEASE);
             self.leases.install(primary, lease.slots.unwrap_or(known), terms, end);
         }
     }
@@ -122,8 +123,10 @@ impl ReplicaReader {
         let reader = Arc::clone(self);
         ServerAnswer::Later(Box::pin(async move {
             request.damaged.iter().for_each(|slot| link.set_dirty(slot));
+            reader.roles.await_lease().await;
             let slots = reader.replication.grant_lease(&link).await;
             let lease = ReadLease {
+                duration: reader.roles.lease_time_left().min(READ_LEASE),
                 slots: Some(slots).filter(|slots| slots.fingerprint() != request.known),
                 wall: reader.context.wall(),
                 tracked_up_to: reader.usage.recorder.tracked_up_to(),

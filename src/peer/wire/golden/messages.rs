@@ -8,6 +8,7 @@ use chickadee_base::types::channel::ChannelKind;
 use chickadee_base::types::eviction::{Nominee, NomineeState, UseCount};
 use chickadee_base::types::{Generation, Key, NodeId, NodeStats, SlotSet, Span, WallMillis};
 
+use super::legs;
 use super::operations::{full_context, full_details};
 use super::roster::{RANK, ROSTER_ID, status};
 use super::transactions::{ID, lock_request};
@@ -120,7 +121,7 @@ fn requests_of_clients() -> Vec<Request<'static>> {
         Request::FindScript { sha: *b"twenty bytes of hash" },
         Request::FlushScripts,
         Request::KillScripts,
-        Request::Events(EventCursor { log: 305, position: 306 }),
+        Request::Events(EventCursor { log: 305, position: 306 }, true),
         Request::Await(WaitRequest {
             ticket: TICKET,
             slot: slot(307),
@@ -284,6 +285,7 @@ fn requests_keep_their_bytes() {
         requests_about_masters(),
         user_requests(),
         turn_requests(),
+        legs::requests(),
         vec![abridged_request()],
         vec![Request::CountKeys(db(3)), Request::RandomKey(db(3))],
     ]
@@ -366,6 +368,7 @@ fn responses_to_clients() -> Vec<Response<'static>> {
             wall: WallMillis(405),
             tracked_up_to: 406,
             wants_all_hits: true,
+            duration: Duration::from_millis(250),
         }),
         Response::UseCounts(vec![UseCount { slot: slot(4), hash: 5, uses: 3 }], Some((slot(6), 7))),
         Response::All(Raw(b"bundle")),
@@ -444,6 +447,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         clock: 375,
         watermarks: vec![(NODE, 376)],
         holders: vec![(OTHER_NODE, true), (NODE, false)],
+        reserved: vec![legs::reserved_key()],
     };
     let held = CopyDescription { term: TERM, digest: 377 };
     let terms = Terms {
@@ -452,6 +456,7 @@ fn responses_to_the_cluster() -> Vec<Response<'static>> {
         floors: Vec::new(),
         remembered: None,
         roster: Some(ROSTER_ID),
+        reserved: vec![legs::reserved_key()],
     };
     let version = chickadee_base::types::Version { term: 3, clock: 4, origin: 5 };
     vec![
@@ -566,9 +571,14 @@ fn responses_keep_their_bytes() {
     let mut golden = Golden::open("responses");
     let mut names = SampleNames::new("Response");
     let mut all = Vec::new();
-    for response in
-        [responses_to_clients(), responses_to_the_cluster(), usage_responses(), user_responses()]
-            .concat()
+    for response in [
+        responses_to_clients(),
+        responses_to_the_cluster(),
+        usage_responses(),
+        user_responses(),
+        legs::responses(),
+    ]
+    .concat()
     {
         let pinned = golden.check(&names.next(&response), &response.encode());
         assert_eq!(Response::decode(pinned.clone().leak()).as_ref(), Some(&response));

@@ -5,6 +5,7 @@
 //! swapped.
 
 mod items;
+mod legs;
 mod members;
 mod messages;
 mod operations;

@@ -24,6 +24,7 @@ pub(super) fn full_context() -> OperationContext {
         wants_intent_age: true,
         accepts_replica: true,
         receipt: Some(ReceiptRequest { id: super::WRITE, is_chained: true }),
+        reservation: Some(crate::wire::leg::ReservationId(8)),
     }
 }
 

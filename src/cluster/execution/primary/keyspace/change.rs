@@ -117,7 +117,7 @@ impl SlotKeyspace<'_> {
         let command = self.command;
         let may_pass = self.wrote || self.may_exceed_limit(0);
         let takes = || !command.spec().needs_memory();
-        let stamp = self.stamp();
+        let stamp = self.stamp(place);
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass || takes();
         let outcome = self.shard.change(place, expires_at, &mut noting, make_room, stamp);
         if command.has(Property::Silent)

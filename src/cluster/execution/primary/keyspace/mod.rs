@@ -340,7 +340,7 @@ impl<'a> SlotKeyspace<'a> {
         }
         self.notify_if_expired(name);
         let place = self.place(name);
-        let stamp = self.stamp();
+        let stamp = self.stamp(&place);
         // The write proceeds even if this reservation fails. Normally the memory was reserved
         // beforehand. A command that runs even when memory is full, such as a delete, may briefly
         // exceed the limit.
@@ -364,7 +364,7 @@ impl<'a> SlotKeyspace<'a> {
         let reserve = |shard: &mut Shard, need| {
             let _may_pass_the_limit = shard.reserve(need);
         };
-        let stamp = self.stamp();
+        let stamp = self.stamp(&place);
         let content = Content { body, expires_at: None, is_plain: false };
         let version = self.shard.write(&place, content, reserve, stamp);
         let record =
@@ -404,7 +404,8 @@ impl<'a> SlotKeyspace<'a> {
 
     /// Returns a function that stamps a write with a version above every known version of the key
     /// and the slot.
-    fn stamp(&self) -> impl FnOnce(&mut Shard, Version) -> Version + use<> {
+    fn stamp(&self, place: &KeyPlace) -> impl FnOnce(&mut Shard, Version) -> Version + use<> {
+        self.primary.observers.changes.note(place.hash(), &*self.primary.context.clock);
         let slot = self.slot;
         let db = self.db;
         let now = self.now;
@@ -446,7 +447,7 @@ impl<'a> SlotKeyspace<'a> {
         // A change of the expiry alone is never refused: it adds at most a few bytes to a key, and
         // is a way to free memory.
         let may_pass = has_begun || edit.part.is_empty() || self.may_exceed_limit(length);
-        let stamp = self.stamp();
+        let stamp = self.stamp(&place);
         let make_room = |shard: &mut Shard, need| shard.reserve(need) || may_pass;
         match self.shard.edit(&place, edit, make_room, stamp) {
             EditOutcome::Done(base, version) if is_change => {
@@ -807,6 +808,7 @@ impl Keyspace for SlotKeyspace<'_> {
         } else if is_kept {
             self.notify_if_expired(name);
             let place = self.place(name);
+            self.primary.observers.changes.note(place.hash(), &*self.primary.context.clock);
             self.shard.remove(self.slot, place.stored(), Version::MAX);
             self.wrote = true;
         }

@@ -31,7 +31,8 @@ impl SlotKeyspace<'_> {
         let own = std::mem::replace(&mut self.db, db);
         let to = self.place(new);
         self.notify_if_expired(new);
-        let stamp = self.stamp();
+        self.primary.observers.changes.note(from.hash(), &*self.primary.context.clock);
+        let stamp = self.stamp(&to);
         match self.shard.rename(&from, &to, stamp) {
             EditOutcome::Done(base, version) if !sends_whole => {
                 let rename = RenameRef { from: from.stored(), base, key: to.stored(), version };

@@ -70,6 +70,16 @@ impl Claim {
                 self.give_up(held);
             }
         }
+        // Only a quorum is sure to know of every lease.
+        let has_answered = |node| node == view.me || terms.contains_key(&node);
+        let is_known = view.roster.voter_ids().all(has_answered)
+            || view.roster.is_quorum(has_answered)
+            || Rule::HighestTerm.is_broken()
+            || Rule::QuorumIsNeeded.is_broken()
+            || Rule::Confirmation.is_broken();
+        if !is_known {
+            self.give_up(&slots);
+        }
         let mut copies = Vec::new();
         for (node, answer) in terms {
             let copy = |(slot, held): (Slot, &Option<CopyDescription>)| {
@@ -81,6 +91,7 @@ impl Claim {
             let remembered = answer.remembered.unwrap_or_default();
             let floors = answer.floors.iter().filter(|floor| self.takes.contains(floor.slot));
             self.attempt.floors.extend(floors);
+            self.attempt.reserved.extend(&answer.reserved);
             self.attempt.remembered = self.attempt.remembered.max(remembered);
         }
         copies

@@ -82,6 +82,8 @@ pub(crate) struct RoundPlan {
 /// The result of [`Effect::StartPlan`].
 #[derive(Debug)]
 pub(crate) struct PlanStart {
+    /// Whether this node has granted a lease that a claim must wait for.
+    pub(crate) awaits_lease: bool,
     /// The handovers that are now registered as pending.
     pub(crate) handovers: Vec<(NodeId, Arc<SlotSet>)>,
     /// The phase that this node should now announce.

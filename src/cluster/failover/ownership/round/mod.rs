@@ -295,7 +295,7 @@ impl Round {
     }
 
     /// Returns the other members that are neither gone nor unreachable.
-    fn reachable(&self) -> Vec<NodeId> {
+    pub(super) fn reachable(&self) -> Vec<NodeId> {
         self.view.peers().filter(|node| !self.silence.unreachable.contains(node)).collect()
     }
 }
@@ -425,7 +425,8 @@ impl Round {
             self.actions.push_back(Action::AskHandover { of, slots, both });
         }
         self.actions.extend(start.next_phase.map(Action::Announce));
-        let claim = Claim::new(start.attempt, plan.takes);
+        let takes = if start.awaits_lease { SlotSet::new() } else { plan.takes };
+        let claim = Claim::new(start.attempt, takes);
         let slots = claim.slots();
         self.step = Step::Claim(claim);
         if !slots.is_empty() && !Rule::HighestTerm.is_broken() {

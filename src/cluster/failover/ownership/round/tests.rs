@@ -363,6 +363,7 @@ fn a_copy_is_lone_only_if_no_other_equals_it() {
             floors: Vec::new(),
             remembered: None,
             roster: Some(state.view().roster.id),
+            reserved: Vec::new(),
         }
     };
     let mut claim = Claim::new(state.ownership.attempt(), claimed);

@@ -11,8 +11,8 @@ use crate::routing::call::args_len;
 
 /// The keys of a command that are in one slot.
 #[derive(Clone, Copy)]
-pub(super) struct CommandPart {
-    pub(super) slot: Slot,
+pub(crate) struct CommandPart {
+    pub(crate) slot: Slot,
     /// Its range in the splitter's list of keys.
     start: usize,
     end: usize,
@@ -21,7 +21,7 @@ pub(super) struct CommandPart {
 /// Yields the parts of a command in slot order. More than [`FAN_OUT_STEP`] keys of one slot make
 /// several parts.
 #[derive(Clone)]
-pub(super) struct CommandSplitter {
+pub(crate) struct CommandSplitter {
     spec: &'static CommandSpec,
     /// The slot of each key, in ascending order.
     slots: Vec<Slot>,
@@ -38,7 +38,7 @@ pub(crate) struct OwnedArgs {
 }
 
 impl CommandSplitter {
-    pub(super) fn of(spec: &'static CommandSpec, args: &[&[u8]]) -> Self {
+    pub(crate) fn of(spec: &'static CommandSpec, args: &[&[u8]]) -> Self {
         let mut all = Vec::with_capacity(args.len() / usize::from(spec.keys.step).max(1));
         // One number sorts faster than a pair.
         keys(spec, args)
@@ -50,30 +50,30 @@ impl CommandSplitter {
     }
 
     /// Returns the number of keys in all parts.
-    pub(super) const fn total(&self) -> usize {
+    pub(crate) const fn total(&self) -> usize {
         self.slots.len()
     }
 
     /// Returns the slot of a command that makes only one part.
-    pub(super) fn only_slot(&self) -> Option<Slot> {
+    pub(crate) fn only_slot(&self) -> Option<Slot> {
         let slot = *self.slots.first()?;
         (*self.slots.last()? == slot && self.total() <= FAN_OUT_STEP).then_some(slot)
     }
 
     /// Returns the number of keys in the parts yielded so far.
-    pub(super) const fn consumed(&self) -> usize {
+    pub(crate) const fn consumed(&self) -> usize {
         self.consumed
     }
 
     /// Returns the slot of each remaining part.
-    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
         let of_slots = self.slots[self.consumed..].chunk_by(Slot::eq);
         of_slots.flat_map(|keys| keys.iter().step_by(FAN_OUT_STEP)).copied()
     }
 
     /// Returns the next part.
     #[inline]
-    pub(super) fn next_part(&mut self) -> Option<CommandPart> {
+    pub(crate) fn next_part(&mut self) -> Option<CommandPart> {
         let start = self.consumed;
         let slot = *self.slots.get(start)?;
         self.consumed += 1;
@@ -85,19 +85,19 @@ impl CommandSplitter {
 
     /// Returns the positions of a part's values in the reply.
     #[inline]
-    pub(super) fn positions(&self, part: &CommandPart) -> &[usize] {
+    pub(crate) fn positions(&self, part: &CommandPart) -> &[usize] {
         &self.positions[part.start..part.end]
     }
 
     /// Returns a part's first key, given the arguments of the command.
     #[inline]
-    pub(super) fn first_key<'a>(&self, part: &CommandPart, args: &[&'a [u8]]) -> &'a [u8] {
+    pub(crate) fn first_key<'a>(&self, part: &CommandPart, args: &[&'a [u8]]) -> &'a [u8] {
         args[self.index_of(self.positions[part.start])]
     }
 
     /// Replaces the contents of `own` with the command's name and a part's share of `args`.
     #[inline]
-    pub(super) fn select<'a>(
+    pub(crate) fn select<'a>(
         &self,
         part: &CommandPart,
         args: &[&'a [u8]],
@@ -113,7 +113,7 @@ impl CommandSplitter {
     }
 
     /// Returns the size of the arguments that were yielded since [`Self::consumed`] was `from`.
-    pub(super) fn bytes_since(&self, from: usize, args: &[&[u8]]) -> usize {
+    pub(crate) fn bytes_since(&self, from: usize, args: &[&[u8]]) -> usize {
         let of_key = |at: &usize| args.get(self.index_of(*at)..self.index_of(at + 1));
         self.positions[from..self.consumed].iter().filter_map(of_key).map(args_len).sum()
     }
@@ -143,7 +143,7 @@ impl OwnedArgs {
     }
 
     /// Borrows all arguments.
-    pub(super) fn borrowed(&self) -> Vec<&[u8]> {
+    pub(crate) fn borrowed(&self) -> Vec<&[u8]> {
         let mut start = 0;
         self.ends.iter().map(|end| &self.bytes[std::mem::replace(&mut start, *end)..*end]).collect()
     }

@@ -12,7 +12,7 @@ use chickadee_base::limits::REPLY_LIMIT_MIN;
 use chickadee_base::resp::{Encoder, Proto, Reply, elements, errors};
 use chickadee_command::lookups::{Lookups, TRAILER_MAX};
 use chickadee_command::{EntryView, Merge};
-use chickadee_peer::wire::operation::OperationReply;
+use chickadee_peer::wire::operation::{OperationOutcome, OperationReply, outcome_of};
 
 use crate::routing::call::error_reply;
 
@@ -24,7 +24,7 @@ const ONE_ELEMENT: &[u8] = b"*1\r\n";
 const SHORT_VALUE_MAX: usize = 512;
 
 /// The replies of the parts, merged so far.
-pub(super) struct ReplyMerger {
+pub(crate) struct ReplyMerger {
     proto: Proto,
     answer: MergeState,
     /// The encoded short values.
@@ -38,6 +38,10 @@ pub(super) struct ReplyMerger {
     intent_age: Option<u64>,
     /// The hits and misses; `None` once a part has not reported its own.
     lookups: Option<Lookups>,
+    /// Whether the parts write.
+    is_write: bool,
+    /// Whether any part has run, or may have.
+    has_run: bool,
 }
 
 enum MergeState {
@@ -53,6 +57,11 @@ enum EncodedValue {
     Shared(Bytes),
 }
 
+/// Returns whether an error says that the command was not executed.
+fn invites_retry(error: &[u8]) -> bool {
+    outcome_of(error) == OperationOutcome::NotExecuted || error.starts_with(b"-NOREPLICAS")
+}
+
 impl EncodedValue {
     #[inline]
     fn bytes<'a>(&'a self, short: &'a [u8]) -> &'a [u8] {
@@ -65,7 +74,7 @@ impl EncodedValue {
 
 impl ReplyMerger {
     /// Creates a merger for a command with `total` keys, whose reply may have `reply_limit` bytes.
-    pub(super) fn new(merge: Merge, total: usize, proto: Proto, reply_limit: usize) -> Self {
+    pub(crate) fn new(merge: Merge, total: usize, proto: Proto, reply_limit: usize) -> Self {
         let answer = match merge {
             Merge::Sum => MergeState::Sum(0),
             Merge::Array => {
@@ -81,32 +90,34 @@ impl ReplyMerger {
             bytes: 0,
             intent_age: None,
             lookups: Some(Lookups::default()),
+            is_write: false,
+            has_run: false,
         }
     }
 
     /// Returns the age of the youngest intent table among the slots of the parts.
-    pub(super) fn intent_age(&self) -> Option<Duration> {
+    pub(crate) fn intent_age(&self) -> Option<Duration> {
         self.intent_age.filter(|_| !self.has_failed()).map(Duration::from_millis)
     }
 
     /// Returns the bytes still available for the replies of further parts.
-    pub(super) const fn reply_limit(&self) -> usize {
+    pub(crate) const fn reply_limit(&self) -> usize {
         self.reply_limit
     }
 
     /// Returns the size of the values that it holds.
-    pub(super) const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         if self.has_failed() { 0 } else { self.bytes }
     }
 
     /// Returns whether a part has failed, so that the merged reply is an error whatever the
     /// remaining parts return.
-    pub(super) const fn has_failed(&self) -> bool {
+    pub(crate) const fn has_failed(&self) -> bool {
         matches!(self.answer, MergeState::Failed(_))
     }
 
     /// Adds the reply of a part whose values belong at `positions`.
-    pub(super) fn add(&mut self, positions: &[usize], mut reply: Bytes) {
+    pub(crate) fn add(&mut self, positions: &[usize], mut reply: Bytes) {
         if let Some(length) = self.add_unless_values(&reply) {
             reply.truncate(length);
             self.add_values(positions, reply);
@@ -114,13 +125,13 @@ impl ReplyMerger {
     }
 
     /// Like [`Self::add`], for a reply that may report the age of its slot's intent table.
-    pub(super) fn add_detailed(&mut self, positions: &[usize], reply: OperationReply) {
+    pub(crate) fn add_detailed(&mut self, positions: &[usize], reply: OperationReply) {
         self.add_intent_age(reply.details.intent_age);
         self.add(positions, reply.bytes);
     }
 
     /// Like [`Self::add`], for a reply in a buffer that the caller reuses, unless this takes it.
-    pub(super) fn add_local(&mut self, positions: &[usize], reply: &mut Vec<u8>) {
+    pub(crate) fn add_local(&mut self, positions: &[usize], reply: &mut Vec<u8>) {
         let Some(length) = self.add_unless_values(reply) else { return };
         reply.truncate(length);
         if length > SHORT_VALUE_MAX {
@@ -136,7 +147,7 @@ impl ReplyMerger {
 
     /// Adds the entry that a read of one key has found: its string, or its existence.
     #[inline]
-    pub(super) fn add_entry(&mut self, position: usize, entry: Option<EntryView<'_>>) {
+    pub(crate) fn add_entry(&mut self, position: usize, entry: Option<EntryView<'_>>) {
         if let Some(lookups) = &mut self.lookups {
             lookups.add_one(entry.is_some());
         }
@@ -160,14 +171,20 @@ impl ReplyMerger {
         }
     }
 
+    /// Notes that the parts write. An error that says that nothing has changed is then true of all
+    /// parts, or replaced.
+    pub(crate) const fn expect_writes(&mut self) {
+        self.is_write = true;
+    }
+
     /// Leaves the hits and misses out of the reply.
-    pub(super) const fn omit_lookups(&mut self) {
+    pub(crate) const fn omit_lookups(&mut self) {
         self.lookups = None;
     }
 
     /// Adds the age of the intent table of a part's slot.
     #[inline]
-    pub(super) fn add_intent_age(&mut self, age: Option<u64>) {
+    pub(crate) fn add_intent_age(&mut self, age: Option<u64>) {
         if let Some(age) = age {
             self.intent_age = Some(self.intent_age.map_or(age, |other| other.min(age)));
         }
@@ -181,6 +198,7 @@ impl ReplyMerger {
         if !self.has_failed() {
             self.lookups = (self.lookups.is_some() && length < reply.len()).then_some(lookups);
         }
+        self.has_run |= !reply.starts_with(b"-") || outcome_of(reply) == OperationOutcome::Unknown;
         match (&mut self.answer, &reply[..length]) {
             (MergeState::Sum(_) | MergeState::Values(_) | MergeState::Ok, error @ [b'-', ..]) => {
                 self.answer = MergeState::Failed(Bytes::copy_from_slice(error));
@@ -228,9 +246,12 @@ impl ReplyMerger {
     }
 
     /// Appends the reply for the client.
-    pub(super) fn encode(self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
         let mut reply = Encoder::new(out, self.proto);
         match self.answer {
+            MergeState::Failed(error) if self.is_write && self.has_run && invites_retry(&error) => {
+                reply.error(errors::outcome_unknown("only some of the keys may have changed"));
+            }
             MergeState::Failed(error) => reply.encoded(&error),
             MergeState::Sum(sum) => reply.integer(sum),
             MergeState::Ok => reply.ok(),
