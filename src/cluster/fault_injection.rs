@@ -147,7 +147,7 @@ pub enum Rule {
 
 impl Rule {
     /// The rules whose violation the simulation of whole clusters must detect.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 30] = [
         Self::PrimaryRole,
         Self::Handover,
         Self::FailoverPings,
@@ -174,6 +174,10 @@ impl Rule {
         Self::SyncIsVerified,
         Self::ReadLeases,
         Self::HeldReads,
+        Self::QuorumLease,
+        Self::Reservations,
+        Self::ReservationsSurvive,
+        Self::YoungReads,
     ];
 
     /// The rules of the roster. Each has a story in the simulation, or breaks the model of the

@@ -54,7 +54,8 @@ pub(crate) const READ_LEASE: Duration = Duration::from_millis(300);
 /// The time for which a primary honours a read lease after its end. It covers the resolution of the
 /// replica's clock, and the drift between the two clocks.
 pub(crate) const READ_LEASE_MARGIN: Duration = Duration::from_millis(25);
-/// The duration of a node's lease from a quorum. A failover takes longer, and so does not wait for it.
+/// The duration of a node's lease from a quorum. A failover takes longer, and so does not wait for
+/// it.
 pub(crate) const QUORUM_LEASE: Duration = Duration::from_millis(400);
 
 /// The bytes of operations at which a wave ends, and the most that a command of a batch may have.

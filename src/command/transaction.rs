@@ -99,9 +99,10 @@ pub fn steps<'s, 'a>(
 fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
     let [number_low, number_high, db, count @ ..] = *<&[u8; HEADER_LEN]>::try_from(header).ok()?;
     let spec = table::by_wire(u16::from_le_bytes([number_low, number_high]))?;
-    let runs_here = matches!(spec.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script)
-        || spec.id == Id::Watch
-        || is_message(spec);
+    let runs_here =
+        matches!(spec.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script | Runs::Keyspace)
+            || spec.id == Id::Watch
+            || is_message(spec);
     let count = usize::try_from(u32::from_le_bytes(count)).ok()?;
     let (args, rest) = args.split_at_checked(count)?;
     Some((Step { spec, db: Db::from_number(db).filter(|_| runs_here)?, args }, rest))

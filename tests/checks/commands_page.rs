@@ -17,7 +17,6 @@ const END: &str = "<!-- END generated -->\n";
 
 /// The differences from Redis: command names, separated by spaces, and the note for them.
 const DIFFERENCES: &[(&str, &str)] = &[
-    ("mset del unlink touch", "Atomic only within each slot, unless it is in a `MULTI`."),
     ("set", "`IFEQ`, `IFNE`, `IFDEQ` and `IFDNE` cannot be used with `NX` or `XX`, as in Valkey."),
     ("hsetex", "Has no `NX` and `XX`, which only Valkey knows."),
     (
@@ -30,10 +29,13 @@ const DIFFERENCES: &[(&str, &str)] = &[
          are not stored in radix tree nodes as in Redis.",
     ),
     ("lcs", "Refused if the product of the two lengths exceeds about four million."),
-    ("keys scan dbsize", "May see a part of a transaction."),
+    ("keys scan dbsize", "Outside a transaction, may see a part of another command."),
     ("delmatch", "Not in Redis. See [deleting by pattern](#deleting-by-pattern)."),
     ("dumpscan dblist", "Not in Redis. See [reading all keys](#reading-all-keys)."),
-    ("flushdb flushall", "Atomic only within each slot. `SYNC` and `ASYNC` are equivalent."),
+    (
+        "flushdb flushall",
+        "Outside a transaction, atomic only within each slot. `SYNC` and `ASYNC` are equivalent.",
+    ),
     ("copy", "Copies the value, which blocks the node if it is large."),
     ("rename renamenx", "Copies a large value only if its slot changes."),
     (

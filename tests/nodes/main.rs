@@ -84,6 +84,8 @@ mod minority;
 #[cfg(feature = "slow-tests")]
 mod oracle;
 #[cfg(feature = "slow-tests")]
+mod order;
+#[cfg(feature = "slow-tests")]
 mod other_clients;
 #[cfg(feature = "slow-tests")]
 mod parameters;

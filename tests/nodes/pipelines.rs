@@ -45,25 +45,6 @@ fn commands_wait_for_a_large_write_to_their_slot() {
 }
 
 #[test]
-fn only_a_long_chain_of_deletions_and_pushes_runs_as_groups() {
-    let cluster = Cluster::started(2, &[]);
-    let mut client = cluster.client(0);
-    for (unit, replies, is_chain) in [
-        ("incr a#;del b#;exists b#;del a#;", [1, 0, 0, 1], false),
-        ("del c#;rpush c# x;expire c# 900;llen c#;", [0, 1, 1, 1], false),
-        ("del c#;del d#;incr c#;incr d#;", [1, 0, 1, 1], false),
-        ("incr e#;del f#;rpush g# x;exists f#;", [1, 0, 1, 0], true),
-    ] {
-        client.send_raw(repeated(unit, 200).as_bytes()).unwrap();
-        for _ in 0..200 {
-            assert_eq!([(); 4].map(|()| client.receive().unwrap()), replies.map(Reply::Int));
-        }
-        let grouped = cluster.nodes[0].metric("chickadee_transactions_grouped_total", "");
-        assert_eq!(grouped > 0.0, is_chain, "{unit}");
-    }
-}
-
-#[test]
 fn idle_blocked_and_subscribed_connections_are_not_charged_for_empty_buffers() {
     let cluster = Cluster::started(1, &["client.max_value_size=1MiB", "client.buffers_limit=2MiB"]);
     let page = "p".repeat(50_000);
@@ -82,11 +63,11 @@ fn idle_blocked_and_subscribed_connections_are_not_charged_for_empty_buffers() {
 }
 
 #[test]
-fn with_ordered_writes_no_client_sees_a_write_before_an_earlier_one() {
-    let cluster = Cluster::started(3, &["client.ordered_writes=true"]);
+fn no_client_sees_a_write_before_an_earlier_one() {
+    let cluster = Cluster::started(3, &[]);
     let [mut writer, mut reader] = [0, 1].map(|number| cluster.client(number));
     std::thread::scope(|scope| {
-        // Short pipelines run in waves, long ones as groups, and some behind a message.
+        // Some pipelines wait behind a message.
         let writing = scope.spawn(move || {
             for round in 0..150 {
                 let count = [4, 12][round % 2];
@@ -102,7 +83,6 @@ fn with_ordered_writes_no_client_sees_a_write_before_an_earlier_one() {
             assert!(rounds.is_sorted(), "k{later} is ahead: {rounds:?}");
         }
     });
-    assert!(cluster.nodes[0].metric("chickadee_transactions_grouped_total", "") > 0.0);
 }
 
 /// A budget for 64 pages. The transient memory of a primary holds 256.
@@ -162,10 +142,10 @@ fn writes_between_large_reads_run_once_and_in_order() {
         let client = || client_after_small_replies(&cluster, node);
         let unit = format!("get {{f}}page;incr {{f}}{node};");
         download(&mut client(), &unit, 500, |count| vec![page.clone(), Reply::Int(count)]);
-        // The deletions are held for a later wave, and the reads behind them start.
+
         let unit = format!("incr {node}:#;del gone#;get {{f}}page;");
         download(&mut client(), &unit, 300, |_| vec![Reply::Int(1), Reply::Int(0), page.clone()]);
-        // Here the reads are held too.
+
         let unit = format!("incr {node}:#;del {{f}}gone;get {{f}}page;");
         download(&mut client(), &unit, 300, |_| vec![Reply::Int(2), Reply::Int(0), page.clone()]);
     }

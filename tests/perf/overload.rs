@@ -74,7 +74,7 @@ fn messages(options: &Options) -> Result<(), String> {
     let sides = [
         ("one thread", Deployment::chickadee(program, 2, &["node.threads=1"])),
         ("two threads", Deployment::chickadee(program, 2, &["node.threads=2"])),
-        ("2 ms apart", Deployment::apart(program, 2, Duration::from_millis(2))),
+        ("2 ms apart", Deployment::apart(program, 2, Duration::from_millis(2), &[])),
     ];
     let table = Table::begin(&[
         "nodes",

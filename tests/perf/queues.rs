@@ -139,7 +139,7 @@ fn main() -> ExitCode {
         require_generator()?;
         let mut sides = vec![
             Deployment::chickadee(&options.program, 3, &[]),
-            Deployment::apart(&options.program, 3, ROUND_TRIP),
+            Deployment::apart(&options.program, 3, ROUND_TRIP, &[]),
         ];
         sides.extend(peers::find()?.iter().map(|peer| Deployment::peer(peer, 2)));
         let names = sides.iter().map(|side| side.name.as_str());

@@ -21,12 +21,19 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct Client {
     addresses: Vec<SocketAddr>,
     stream: Option<TcpStream>,
+    /// Whether each connection begins with `READONLY`.
+    reads_nearest: bool,
 }
 
 impl Client {
     /// Creates a client of the nodes at `addresses`. It connects on its first command.
     pub(crate) const fn new(addresses: Vec<SocketAddr>) -> Self {
-        Self { addresses, stream: None }
+        Self { addresses, stream: None, reads_nearest: false }
+    }
+
+    /// Lets the nearest copy answer this client's reads.
+    pub(crate) fn reading_nearest(self) -> Self {
+        Self { reads_nearest: true, ..self }
     }
 
     /// Runs a command. After an error the command may have been executed, unless the error is
@@ -81,7 +88,13 @@ impl Client {
             none => {
                 let connecting = Net::Simulated.connect_tcp(self.addresses[0]);
                 let connected = timeout(CONNECT_TIMEOUT, connecting).await;
-                none.insert(connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?)
+                let mut stream =
+                    connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
+                if self.reads_nearest {
+                    stream.write_all(request(&["READONLY"]).as_bytes()).await?;
+                    next_reply(&mut stream, &mut Vec::new()).await?;
+                }
+                none.insert(stream)
             }
         })
     }

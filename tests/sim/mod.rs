@@ -25,8 +25,9 @@
 //! - no deleted key returns, even if its tombstone is retired at once (`deletions`);
 //! - databases stay apart, also when one of them is flushed (`databases`);
 //! - no deleted user returns, and no other user is lost (`users`);
-//! - a read misses no acknowledged write, and no value goes back (`reads`);
-//! - pipelined commands run in order (`pipeline`);
+//! - a read from the nearest copy misses no acknowledged write, and no value goes back (`reads`);
+//! - pipelined commands run in order (`pipeline`), and those of all clients fit one order, in which
+//!   commands on many keys are atomic (`order`);
 //! - a client with a local cache receives every invalidation (`tracking`);
 //! - blocked workers pop each element of a queue once, in order (`workers`);
 //! - transactions over untagged keys are applied atomically and once (`bank`);
@@ -73,10 +74,12 @@ mod history;
 mod key_history;
 mod log;
 mod members;
+mod order;
 mod outages;
 #[path = "../support/pipeline.rs"]
 mod pipeline;
 mod pollers;
+mod precedence;
 mod reads;
 mod room;
 mod scale;
@@ -230,6 +233,8 @@ fn a_broken_rule_is_found() {
                 Rule::SyncIsVerified => spec.with_script(stories::stops_with_deletions()),
                 Rule::ReadLeases => spec.with_script(stories::crashes_with_readers()),
                 Rule::HeldReads => spec.with_script(stories::moves_with_readers()),
+                Rule::QuorumLease => spec.with_script(stories::cuts_with_pipelines()),
+                Rule::ReservationsSurvive => spec.with_script(stories::crashes_with_pipelines()),
                 Rule::NodeClock => spec.with_script(stories::wrong_clocks()),
                 Rule::PartsFollowChanges | Rule::RedirectBlocked => {
                     spec.with_script(stories::crashes_and_join())

@@ -1,7 +1,8 @@
-//! The read rule: a read misses no write that was acknowledged before it began, and a connection
-//! never sees a value go back. One client raises counters, and others read them at each node.
+//! The rule of reads from the nearest copy: a read misses no write that was acknowledged before it
+//! began, and a connection never sees a value go back. One client raises counters, and others read
+//! them at each node.
 //!
-//! An isolated node serves its copies without a lease, so the clients can check the rule only in
+//! An isolated node serves its replicas without a lease, so the clients can check the rule only in
 //! worlds that stay connected. In all worlds, each node checks its leased copies at every step.
 
 use std::net::SocketAddr;
@@ -88,7 +89,7 @@ impl ReadHistory {
     ) {
         let sees_all_writes = script.stays_in_majority(node);
         let keeps_all_writes = only_moves_slots(script);
-        let mut client = Client::new(vec![address]);
+        let mut client = Client::new(vec![address]).reading_nearest();
         let mut seen = [0; COUNTERS];
         while !over() {
             let counter = current_counter();

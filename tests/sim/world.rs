@@ -321,6 +321,10 @@ impl World {
         if self.script.readers {
             sim.client("readers", read_and_check(self.script.clone(), self.state.clone()));
         }
+        if self.script.pipelines {
+            let (seed, script, state) = (self.seed, self.script.clone(), self.state.clone());
+            sim.client("pipelines", pipeline_and_check(seed, script, state));
+        }
         if self.script.nearly_full {
             sim.client("ballast", fill_and_check(self.script.clone(), self.state.clone()));
         }
@@ -1003,6 +1007,21 @@ async fn read_and_check(
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
     let reads = Arc::clone(&locked(&state).reads);
     reads.run(&script, (0..INITIAL_NODES).map(address).collect(), || locked(&state).checking).await;
+    Ok(())
+}
+
+/// Sends pipelines until the final checks begin, and then checks the order rule.
+async fn pipeline_and_check(
+    seed: u64,
+    script: Script,
+    state: SharedWorldState,
+) -> Result<(), Box<dyn std::error::Error>> {
+    while !locked(&state).history.iter().any(|(_, event)| event == "settled") {
+        tokio::time::sleep(Duration::from_millis(INSPECTION_MILLIS)).await;
+    }
+    let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
+    let nodes: Vec<_> = (0..INITIAL_NODES).map(address).collect();
+    super::order::run(seed, &script, &nodes, || locked(&state).checking).await;
     Ok(())
 }
 

@@ -331,7 +331,7 @@ mod tests {
                 .executor
                 .execute_for_peer(&Envelope::new(spec, get.clone(), &NO_CONTEXT))
                 .0,
-            ExecutionResult::Done
+            ExecutionResult::Done | ExecutionResult::Waiting(_)
         ));
     }
 

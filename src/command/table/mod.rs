@@ -326,7 +326,7 @@ commands! {
         ["request_policy:multi_shard"];
     20 MSet "mset" -3, Ok(string::mset), pairs OW_UPDATE, WRITE | DENYOOM | STRING | REPEATABLE
         => Set [NeverSlow, StoresPlain],
-        String "1.0.1" "Writes several strings, atomically within each slot" takes "<key value>..."
+        String "1.0.1" "Writes several strings" takes "<key value>..."
         ["request_policy:multi_shard", "response_policy:all_succeeded"];
     21 MSetNx "msetnx" -3, Slot(string::mset_nx), pairs OW_INSERT, WRITE | DENYOOM | STRING
         => Set [NeverSlow],
@@ -352,7 +352,7 @@ commands! {
         takes "key";
     22 Del "del" -2, Sum(key::del), all RM_DELETE, WRITE | KEYSPACE
         => Del [NeverSlow, RemovesKeys],
-        Generic "1.0.0" "Deletes keys, atomically within each slot, and counts those it found"
+        Generic "1.0.0" "Deletes keys, and counts those it found"
         takes "key..."
         ["request_policy:multi_shard", "response_policy:agg_sum"];
     23 Unlink "unlink" -2, Sum(key::del), all RM_DELETE, WRITE | FAST | KEYSPACE

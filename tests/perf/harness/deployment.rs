@@ -117,8 +117,13 @@ impl Deployment {
     }
 
     /// Like [`Self::chickadee`], with this round trip for the calls between nodes.
-    pub(crate) fn apart(program: &Path, nodes: usize, round_trip: Duration) -> Self {
-        let mut cluster = Cluster::with_program(program, &[]);
+    pub(crate) fn apart(
+        program: &Path,
+        nodes: usize,
+        round_trip: Duration,
+        settings: &[&str],
+    ) -> Self {
+        let mut cluster = Cluster::with_program(program, settings);
         let mut seeds = Vec::new();
         for _ in 0..nodes {
             let port = free_port();
@@ -128,6 +133,11 @@ impl Deployment {
         }
         cluster.wait_settled(nodes);
         Self { name: format!("Chickadee, {round_trip:?} apart"), ..Self::of(cluster) }
+    }
+
+    /// Changes the name in tables.
+    pub(crate) fn named(self, name: &str) -> Self {
+        Self { name: name.to_owned(), ..self }
     }
 
     fn of(cluster: Cluster) -> Self {
@@ -204,8 +214,7 @@ impl Deployment {
 
     /// Starts the baseline program, if the options name one.
     pub(crate) fn baseline(options: &Options, nodes: usize, settings: &[&str]) -> Option<Self> {
-        let cluster = Self::chickadee(options.baseline.as_ref()?, nodes, settings);
-        Some(Self { name: "baseline".to_owned(), ..cluster })
+        Some(Self::chickadee(options.baseline.as_ref()?, nodes, settings).named("baseline"))
     }
 
     /// Like [`Self::side_by_side`], followed by the baseline.

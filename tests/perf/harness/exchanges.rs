@@ -124,6 +124,14 @@ impl Connections {
         total / f64::from(count)
     }
 
+    /// Returns the number of exchanges in a second.
+    pub(crate) fn rate(mut self, lists: &[Vec<Exchange>], options: &Options) -> f64 {
+        self.repeat(lists, WARM_UP);
+        let began = now();
+        let count = self.repeat(lists, if options.is_short { SLICE } else { SLICE * 4 });
+        f64::from(count) / (now() - began).as_secs_f64()
+    }
+
     /// Cycles through the exchanges for `duration`, and returns how many ran. Panics if a reply is
     /// wrong or missing.
     fn repeat(&mut self, lists: &[Vec<Exchange>], duration: Duration) -> u32 {

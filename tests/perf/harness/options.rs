@@ -12,7 +12,7 @@ use crate::support::{PROGRAM, program_at};
 const VARIABLES: &str = "\
 BENCH_PROGRAM=PATH  measures this program instead of the one that Cargo built
 BENCH_BASELINE=PATH compares with this Chickadee program too
-                    (redis, copies, sharded, pages, cluster_clients, latency)
+                    (redis, copies, sharded, order, pages, cluster_clients, latency)
 BENCH_CHART=PATH    writes a chart as SVG (copies, part peers)
 BENCH_MEMORY=SIZE   gives each node this memory limit instead of 4GiB (restarts)
 BENCH_SHORT=1       runs fewer and shorter rounds

@@ -6,9 +6,9 @@
 //! when the previous one has taken an item, has left, or has not run its command within 100 ms. A
 //! waiter that finds no data returns to its place in the queue.
 //!
-//! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a command
-//! that could remove or show the waiter's item waits, in the slot's queue for key locks. A stream
-//! reader holds up only writes.
+//! The time from a waiter's wake-up until it runs its command is its *turn*. During a turn, a
+//! command that could remove or show the waiter's item waits, in the slot's queue for key locks. A
+//! stream reader holds up only writes.
 //!
 //! A coordinator queues only the first of its clients that wait for the same keys (see
 //! `waiter_sets`), and queues the next one during the turn of the first.
@@ -624,6 +624,8 @@ mod tests {
         waits.key_removed(&stored("b"));
         assert!(is_woken(&mut third) && is_woken(&mut last), "their group is gone");
         waits.key_changed(&stored("a"), None, true);
+        assert!(waits.has_waiters(), "the readers still have their turn");
+        tokio::time::sleep(2 * WAKE_TIMEOUT).await;
         assert!(!waits.has_waiters());
     }
 

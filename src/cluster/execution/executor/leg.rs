@@ -1,7 +1,7 @@
 //! Executes a *leg* at a primary: reserves keys, runs operations, and releases the keys.
 //!
-//! Nothing in a leg waits for a lock. What cannot be reserved or run is refused, and the coordinator
-//! cuts its wave there (`routing::coordinator::wave`).
+//! Nothing in a leg waits for a lock. What cannot be reserved or run is refused, and the
+//! coordinator cuts its wave there (`routing::coordinator::wave`).
 //!
 //! A reservation is confirmed only once the earlier writes to its slot are acknowledged. A failover
 //! can then lose no write that precedes the wave, which would be repeated after it.

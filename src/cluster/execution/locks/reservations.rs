@@ -1,8 +1,8 @@
 //! *Reservations*: the locks of pipelines and of commands on many keys.
 //!
 //! A reservation fetches and replicates nothing. Writes wait for any reservation of their key, and
-//! reads for an exclusive one. It ends when its commands have run, or when its coordinator no longer
-//! lists it (`executor::reservation_review`).
+//! reads for an exclusive one. It ends when its commands have run, or when its coordinator no
+//! longer lists it (`executor::reservation_review`).
 //!
 //! Unlike a transaction's lock it outlives a primary, because the other commands of its wave may
 //! have run. A handover passes it on, and a claim collects it from the [`OpenWaves`] of all nodes.

@@ -350,8 +350,8 @@ impl KeyLocks {
     /// Returns whether a command outside a transaction has to wait before it accesses these keys. A
     /// write waits for locks and reservations on its keys, and a read only for exclusive
     /// reservations. Both wait for intents that write their keys. Unless the slot has their
-    /// `reservation`, both also wait for the keyspace lock, and behind the slot's queued requests if
-    /// `passes_queue` is not set.
+    /// `reservation`, both also wait for the keyspace lock, and behind the slot's queued requests
+    /// if `passes_queue` is not set.
     pub(crate) fn is_blocked<'k>(
         &self,
         shard: &mut Shard,

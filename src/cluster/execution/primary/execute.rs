@@ -279,8 +279,8 @@ impl Primary {
         refuse(reply, errors::OOM)
     }
 
-    /// Returns whether an operation could remove or show an item for which a blocked client has been
-    /// woken. For a reserved key that was checked before, and the client would wait for it.
+    /// Returns whether an operation could remove or show an item for which a blocked client has
+    /// been woken. For a reserved key that was checked before, and the client would wait for it.
     #[inline(never)]
     fn would_overtake(&self, Operation { spec, slot_op, context, .. }: Operation<'_, '_>) -> bool {
         context.reservation.is_none()

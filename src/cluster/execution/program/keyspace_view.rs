@@ -1,9 +1,9 @@
 //! Answers the commands of a program that cover the whole keyspace, such as `KEYS` and `DBSIZE`.
 //!
-//! The coordinator asks the primaries under a keyspace lock, and keeps the answers in a *view*. Each
-//! run combines them with the program's own writes. A run that needs a further answer ends, and the
-//! program starts again. Two things keep that rare: the pages of a `SCAN` grow, and `listing` covers
-//! further patterns of `KEYS`.
+//! The coordinator asks the primaries under a keyspace lock, and keeps the answers in a *view*.
+//! Each run combines them with the program's own writes. A run that needs a further answer ends,
+//! and the program starts again. Two things keep that rare: the pages of a `SCAN` grow, and
+//! `listing` covers further patterns of `KEYS`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

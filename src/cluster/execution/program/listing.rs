@@ -29,7 +29,8 @@ pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
 }
 
 impl KeyListing {
-    /// Notes a `KEYS` that the primaries have to answer. Returns the pattern of the listing to fetch.
+    /// Notes a `KEYS` that the primaries have to answer. Returns the pattern of the listing to
+    /// fetch.
     pub(crate) fn widen(&mut self, db: Db, pattern: &[u8]) -> Option<Vec<u8>> {
         if self.backoff > 0 {
             self.backoff -= 1;

@@ -6,8 +6,8 @@
 //! which supplies the stored values. A run with a miss is invalid, and serves only to find out what
 //! must be loaded.
 //!
-//! A run ends early at a flush, which is a `Checkpoint`. The program then runs again from the start.
-//! The commands up to the flush are its *history*, and get their recorded replies.
+//! A run ends early at a flush, which is a `Checkpoint`. The program then runs again from the
+//! start. The commands up to the flush are its *history*, and get their recorded replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! The lock of a transaction with a command over the whole keyspace, such as `KEYS` or a flush.
 //!
-//! 1. **Pause.** Each node lets its running transactions end, and starts no other. The node with the
-//!    lowest id is asked first, so two such transactions queue there.
+//! 1. **Pause.** Each node lets its running transactions end, and starts no other. The node with
+//!    the lowest id is asked first, so two such transactions queue there.
 //! 2. **Lock.** Each node makes writes wait if their key begins like the command's pattern. For a
-//!    flush, all reads and writes wait. It answers once the waves that had reserved keys have ended.
+//!    flush, all reads and writes wait. It answers once the waves that had reserved keys have
+//!    ended.
 //! 3. The transaction lists the keys, and goes on as any other. It repeats step 2 for each further
 //!    pattern.
 //!
@@ -11,8 +12,8 @@
 //!
 //! # Decision: a keyspace lock pauses all other transactions
 //!
-//! Its holder then waits for nobody who could wait for it, so there is no deadlock. The price: three
-//! more round trips, during which and until its end no transaction over several slots runs.
+//! Its holder then waits for nobody who could wait for it, so there is no deadlock. The price:
+//! three more round trips, during which and until its end no transaction over several slots runs.
 //!
 //! *Rejected:* a lock in each slot, which takes 16,384 requests. Listing the keys again before the
 //! commit, which never succeeds while matching keys are written.

@@ -1,8 +1,8 @@
 //! The policy of a program that runs alone. It waits and retries until its deadline, may use a
 //! script thread, and may lock the keyspace.
 //!
-//! A flush cannot be undone. So a program that reaches one is first *rehearsed* to its end, as if the
-//! database were empty. If it fails there, nothing is written or flushed.
+//! A flush cannot be undone. So a program that reaches one is first *rehearsed* to its end, as if
+//! the database were empty. If it fails there, nothing is written or flushed.
 //!
 //! A script that stops at each missing key runs on the script thread, and waits there for each
 //! fetch. Each of its first 2,048 keys allows a script about two more commands before it counts as
@@ -357,8 +357,8 @@ impl LoneProgram {
         }
     }
 
-    /// Begins, continues or ends the rehearsal after a valid run. Returns `false` if the run is none,
-    /// and needs none.
+    /// Begins, continues or ends the rehearsal after a valid run. Returns `false` if the run is
+    /// none, and needs none.
     fn rehearse(&mut self, driver: &mut Driver<'_>, completion: &Completion) -> bool {
         let Some(Checkpoint { records, flush, .. }) = &completion.checkpoint else {
             let Rehearsal::Running(history) = &self.rehearsal else { return false };

@@ -3,7 +3,8 @@
 //! A write needs none, because its holders would refuse it. A read would otherwise show old values
 //! at a primary that is cut off, until that notices.
 //!
-//! 1. While reads flow, a node asks a quorum of the voters for a lease (`ownership::lease_renewal`).
+//! 1. While reads flow, a node asks a quorum of the voters for a lease
+//!    (`ownership::lease_renewal`).
 //! 2. A voter grants it unless it knows a newer roster, or has accepted a change of the voters.
 //! 3. A claim that does not hear the last primary has struck it, and so has a newer roster. It
 //!    needs a quorum that knows this roster. None of them may have a lease running for a node that
@@ -123,8 +124,8 @@ impl QuorumLease {
         Renewal { began: now, waiters: lock(&self.waiters).1 }
     }
 
-    /// Ends a renewal that a quorum has granted. Even if the lease is over by `now`, it confirms the
-    /// reads that preceded the request.
+    /// Ends a renewal that a quorum has granted. Even if the lease is over by `now`, it confirms
+    /// the reads that preceded the request.
     pub(crate) fn end_renewal(&self, Renewal { began, waiters: later }: Renewal, now: Duration) {
         let end = began + QUORUM_LEASE.saturating_sub(READ_LEASE_MARGIN);
         self.end.fetch_max(micros(end), Ordering::SeqCst);

@@ -28,8 +28,8 @@ const INITIAL_OPERATIONS: usize = 16;
 /// The bytes that count as one operation towards the limit of a connection.
 const OPERATION_BYTES: usize = 256;
 
-/// Returns whether a command with this many arguments and bytes may be part of a batch. A larger one
-/// is in flight alone.
+/// Returns whether a command with this many arguments and bytes may be part of a batch. A larger
+/// one is in flight alone.
 #[inline]
 pub const fn fits_batch(args: usize, bytes: usize) -> bool {
     args <= FAN_OUT_STEP && bytes <= WAVE_BYTES_MAX

@@ -1,4 +1,5 @@
-//! Plans the next *wave* of a batch: the commands that start together, and how they keep their order.
+//! Plans the next *wave* of a batch: the commands that start together, and how they keep their
+//! order.
 //!
 //! A *leg* is a series of consecutive commands for one node.
 //!
@@ -9,10 +10,10 @@
 //! | have at most two legs for other nodes | the first leg |
 //! | any others | reserved at all nodes but the *pivot* |
 //!
-//! The pivot runs its commands without reservations, while all others hold theirs. It is the primary
-//! of the first contended key, so that a hot counter is not held across the network. Otherwise it is
-//! the only other node, or this one. A command over several slots is always reserved, so no such
-//! command uses the pivot.
+//! The pivot runs its commands without reservations, while all others hold theirs. It is the
+//! primary of the first contended key, so that a hot counter is not held across the network.
+//! Otherwise it is the only other node, or this one. A command over several slots is always
+//! reserved, so no such command uses the pivot.
 
 use chickadee_base::types::NodeId;
 

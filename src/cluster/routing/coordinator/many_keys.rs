@@ -132,8 +132,8 @@ impl Coordinator {
         batch.take_reply(0)
     }
 
-    /// Runs reads of one slot each at one instant, and returns their replies. Returns `None` if they
-    /// need a transaction. `call` has the arguments of none of them.
+    /// Runs reads of one slot each at one instant, and returns their replies. Returns `None` if
+    /// they need a transaction. `call` has the arguments of none of them.
     pub(crate) async fn read_together(
         self: &Arc<Self>,
         call: &CommandCall<'_>,

@@ -1,7 +1,7 @@
 //! Pops from the first of several keys that exists, at one instant.
 //!
-//! The keys before it are reserved while they are missing, and the pop is the pivot. So the key with
-//! the items is not held across the network, and workers do not wait for each other.
+//! The keys before it are reserved while they are missing, and the pop is the pivot. So the key
+//! with the items is not held across the network, and workers do not wait for each other.
 
 use std::sync::Arc;
 

@@ -2,9 +2,9 @@
 //!
 //! # Reads
 //!
-//! All nodes read at once, and say how long ago each key has changed. A value that is older than the
-//! round was current when the round began. So the replies stand up to the first *young* one, which
-//! takes effect at its own time, unless its command has several slots.
+//! All nodes read at once, and say how long ago each key has changed. A value that is older than
+//! the round was current when the round began. So the replies stand up to the first *young* one,
+//! which takes effect at its own time, unless its command has several slots.
 //!
 //! # Reservations
 //!

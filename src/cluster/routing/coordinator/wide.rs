@@ -1,5 +1,5 @@
-//! Runs a command with too many keys or bytes for a wave: reserves all its keys, runs it slot by slot,
-//! and releases them.
+//! Runs a command with too many keys or bytes for a wave: reserves all its keys, runs it slot by
+//! slot, and releases them.
 //!
 //! So many keys are rarely all free at once. As a transaction does, the command therefore reserves
 //! in the order of the slots. If one is taken, it keeps only the lower ones, and tries again from
@@ -36,7 +36,8 @@ use crate::routing::call::{CommandCall, StartResult, args_len, error_reply};
 const TAKEN_PAUSE: Duration = Duration::from_millis(1);
 /// The same for a slot without a primary.
 const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(20);
-/// The number of keys in the first round after a refusal. Each further round has four times as many.
+/// The number of keys in the first round after a refusal. Each further round has four times as
+/// many.
 const RETRY_KEYS: usize = 64;
 
 /// The keys of a command, by ascending slot.

@@ -293,7 +293,8 @@ impl BlockingCommand {
         null_reply(*proto)
     }
 
-    /// Runs `parts`, each of which reads one stream or is the whole command, and merges the replies.
+    /// Runs `parts`, each of which reads one stream or is the whole command, and merges the
+    /// replies.
     async fn read_streams(&self, parts: &[Vec<&[u8]>], has_waited: bool) -> Bytes {
         let OwnedCall { command, connection, context, proto, port, .. } = &self.owned;
         let spec = command.spec;

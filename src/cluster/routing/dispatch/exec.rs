@@ -1,7 +1,7 @@
 //! `EXEC`: the commands that a client has queued since `MULTI`.
 //!
-//! The commands run as one *piece*, which is atomic. A piece within one slot is one operation at that
-//! slot's primary, and any other is a transaction under key locks.
+//! The commands run as one *piece*, which is atomic. A piece within one slot is one operation at
+//! that slot's primary, and any other is a transaction under key locks.
 //!
 //! Commands about scripts, functions and channels use no keys, and run before the piece. On the
 //! cluster port, a command such as `DBSIZE` is about one node, which no lock covers. It ends the

@@ -2,8 +2,8 @@
 //!
 //! The primary answers all reads if `cluster.acks` does not cover all copies. It also answers:
 //!
-//! - the leases of the library's loaders, clients with `WATCH` or `CLIENT TRACKING`, and those on
-//!   the cluster port without `READONLY`;
+//! - clients without `READONLY`, unless `client.reads` is `nearest` and they use the client port;
+//! - the leases of the library's loaders, and clients with `WATCH` or `CLIENT TRACKING`;
 //! - scripts, `MULTI`, `XREAD`, `SORT_RO`, scans of the keyspace, `OBJECT` and `MEMORY USAGE`;
 //! - reads within 350 ms of the key's expiry, or behind an unfinished transaction or pipelined
 //!   command on its slot;

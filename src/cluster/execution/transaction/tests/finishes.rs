@@ -130,8 +130,8 @@ async fn the_finish_of_an_own_slot_travels_with_the_next_write_or_soon_after() {
     let cluster = Cluster::new();
     let calls = cluster.count_calls(HOME, HOME + TO_REPLICA);
     for value in 1..=5 {
-        cluster.run(HOME, &["eval", INCREMENT, "2", "A", "B"]).await;
-        assert_eq!(cluster.run(HOME, &["get", "A"]).await, format!("$1\r\n{value}\r\n"));
+        let reply = cluster.run(HOME, &["eval", INCREMENT, "2", "A", "B"]).await;
+        assert_eq!(reply, format!(":{value}\r\n"));
     }
     assert_eq!(*lock(&calls), 5);
     tokio::time::sleep(2 * FINISH_LINGER).await;

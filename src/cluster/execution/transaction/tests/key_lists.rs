@@ -1,4 +1,4 @@
-//! Commands over many slots of one other node.
+//! Commands over many slots of one other node, on the cluster port.
 
 use chickadee_peer::wire::key_list::{KeyList, operations};
 use chickadee_peer::wire::raw::Raw;
@@ -49,7 +49,7 @@ async fn observe(cluster: &Cluster, command: &[&str]) -> (Bytes, Vec<Sent>) {
         }
         Fate::Delivered
     });
-    let reply = cluster.run(0, command).await;
+    let reply = cluster.run_at(Port::Cluster, 0, command).await;
     (reply, lock(&sent).clone())
 }
 

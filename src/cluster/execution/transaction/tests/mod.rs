@@ -212,6 +212,15 @@ impl Cluster {
 
     /// Starts a command at a node. `A` and `B` stand for the two keys.
     fn run(&self, node: usize, command: &[&str]) -> impl Future<Output = Bytes> + use<> {
+        self.run_at(Port::Client, node, command)
+    }
+
+    fn run_at(
+        &self,
+        port: Port,
+        node: usize,
+        command: &[&str],
+    ) -> impl Future<Output = Bytes> + use<> {
         let word = |word: &&str| match *word {
             "A" => self.keys[0].clone(),
             "B" => self.keys[1].clone(),
@@ -224,7 +233,7 @@ impl Cluster {
         let mut out = Vec::new();
         let call =
             CommandCall::standalone(resolve(&args).unwrap(), &args, &order, handle.state.wall());
-        let started = handle.start_standalone(&call, &mut out);
+        let started = handle.start_standalone(&CommandCall { port, ..call }, &mut out);
         async move { handle.finish(started, out, Proto::Resp2).await }
     }
 
@@ -353,7 +362,7 @@ async fn a_transaction_passes_between_the_parts_of_a_read(cluster: Cluster) -> b
     cluster.filter(move |from, to, _| {
         lost_if(from == HOME && to != HOME + TO_REPLICA && std::mem::take(&mut is_first))
     });
-    let read = cluster.run(HOME, &["mget", "A", "B"]);
+    let read = cluster.run_at(Port::Cluster, HOME, &["mget", "A", "B"]);
     cluster.increment().await;
     read.await == "*2\r\n$1\r\n1\r\n$1\r\n1\r\n"
 }

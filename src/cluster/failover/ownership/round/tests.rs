@@ -79,6 +79,8 @@ impl Simulation {
             });
             state.roles.reports().changed();
         }
+        // After its start, a node assumes that it has granted all leases.
+        clock.skip(crate::limits::QUORUM_LEASE);
         sim
     }
 
