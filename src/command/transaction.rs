@@ -98,7 +98,7 @@ pub fn steps<'s, 'a>(
 #[inline]
 fn step<'s, 'a>(header: &[u8], args: &'s [&'a [u8]]) -> Option<(Step<'s, 'a>, &'s [&'a [u8]])> {
     let [number_low, number_high, db, count @ ..] = *<&[u8; HEADER_LEN]>::try_from(header).ok()?;
-    let spec = table::by_wire(u16::from_le_bytes([number_low, number_high]))?;
+    let spec = table::by_number(u16::from_le_bytes([number_low, number_high]))?;
     let runs_here =
         matches!(spec.runs, Runs::Slot | Runs::FanOut(_) | Runs::Script | Runs::Keyspace)
             || spec.id == Id::Watch

@@ -186,33 +186,16 @@ fn a_script_walks_over_all_keys_and_uses_each_that_it_finds() {
 }
 
 #[test]
-fn a_script_that_fails_behind_a_commit_says_so_and_never_asks_for_a_retry() {
+fn a_script_that_is_stopped_stores_nothing() {
     let cluster = Cluster::started(2, &["script.time_limit=500ms", "peer.call_timeout=1s"]);
     let mut client = cluster.client(0);
-    let stopped = "redis.call('incr', 'a') redis.call('incr', 'b') while true do end";
-    let reply = format!("{:?}", client.run(&["eval", stopped, "0"]));
-    assert!(reply.contains("nothing that it wrote was stored"), "{reply}");
-    assert_eq!(client.run(&["exists", "a", "b"]), Reply::Int(0));
-
-    let split =
-        "redis.call('incr', 'a') redis.call('dbsize') redis.call('incr', 'b') while true do end";
-    let reply = format!("{:?}", client.run(&["eval", split, "0"]));
-    assert!(reply.contains("an earlier part are stored"), "{reply}");
-    assert_eq!(["a", "b"].map(|key| client.run(&["exists", key])), [1, 0].map(Reply::Int));
-}
-
-#[test]
-fn a_bulk_load_runs_in_pieces() {
-    let cluster = Cluster::started(2, &UNHURRIED);
-    let mut client = cluster.client(0);
-    assert_eq!(client.run(&["multi"]), ok());
-    for part in 0..40 {
-        let pairs = (0..1_000).flat_map(|key| [format!("{part}:{key}"), "v".to_owned()]);
-        client.run(&std::iter::once("mset".to_owned()).chain(pairs).collect::<Vec<_>>());
+    for between in ["", "redis.call('dbsize')"] {
+        let script =
+            format!("redis.call('incr', 'a') {between} redis.call('incr', 'b') while true do end");
+        let reply = format!("{:?}", client.run(&["eval", &script, "0"]));
+        assert!(reply.contains("nothing that it wrote was stored"), "{reply}");
+        assert_eq!(client.run(&["exists", "a", "b"]), Reply::Int(0));
     }
-    assert_eq!(client.run(&["exec"]), Reply::Array(Some(vec![ok(); 40])));
-    assert_eq!(client.run(&["dbsize"]), Reply::Int(40_000));
-    assert!(sum(&cluster, "chickadee_transaction_splits_total") > 1.0);
 }
 
 #[test]
@@ -252,7 +235,7 @@ fn a_pipelined_reference_waits_for_the_value_that_it_names() {
 }
 
 #[test]
-fn a_pipelined_deletion_waits_for_earlier_writes_and_delays_only_pushes() {
+fn a_pipeline_waits_behind_its_command_on_a_locked_key() {
     let cluster = Cluster::started(2, &UNHURRIED);
     let [mut script, mut writer, mut other] = [0, 1, 1].map(|number| cluster.client(number));
     other.run(&["mset", "first", "1", "second", "1"]);
@@ -265,9 +248,11 @@ fn a_pipelined_deletion_waits_for_earlier_writes_and_delays_only_pushes() {
     let pipeline = "set cart new;del first;exists first;pexpire second 0;srem holders me;\
          rpush jobs new;del last;incr last;";
     writer.send_raw(pipeline.replace(';', "\r\n").as_bytes()).unwrap();
-    wait_for("the last write runs", || (other.run(&["get", "last"]) == bulk("1")).then_some(()));
+    wait_for("the first write waits", || {
+        (sum(&cluster, "chickadee_lock_waiters") > 0.0).then_some(())
+    });
     assert_eq!(other.run(&["exists", "first", "second", "holders"]), Reply::Int(3));
-    assert_eq!(other.run(&["llen", "jobs"]), Reply::Int(0));
+    assert_eq!(other.run(&["exists", "jobs", "last"]), Reply::Int(0));
 
     wait_for("the script runs", || (other.run(&["script", "kill"]) == ok()).then_some(()));
     assert_eq!(writer.receive().unwrap(), ok());

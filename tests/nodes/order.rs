@@ -213,8 +213,13 @@ fn the_keyspace_lock_of_a_crashed_node_ends() {
     let mut cluster = Cluster::started(3, &["script.time_limit=60s"]);
     let [mut holder, mut other] = [0, 1].map(|node| cluster.client(node));
     holder.send(&["eval", "redis.call('keys', 'k*') while true do end", "0"]).unwrap();
+    let mut writers = Vec::new();
     wait_for("a write waits for the lock", || {
-        other.run(&["set", "k0", "v"]).is_error().then_some(())
+        let mut writer = cluster.client(1);
+        writer.send(&["set", "k0", "v"]).unwrap();
+        writers.push(writer);
+        let waiters = cluster.nodes.iter().map(|node| node.metric("chickadee_lock_waiters", ""));
+        (waiters.sum::<f64>() > 0.0).then_some(())
     });
     assert_eq!(other.run(&["set", "unlocked", "v"]), ok());
     cluster.nodes[0].kill();

@@ -5,7 +5,7 @@ use crate::support::{Cluster, wait_for};
 
 #[test]
 fn replicas_serve_current_values_to_their_zone() {
-    let mut cluster = Cluster::new(&["node.threads=2"]);
+    let mut cluster = Cluster::new(&["node.threads=2", "client.reads=nearest"]);
     for zone in ["node.zone=east", "node.zone=west", "node.zone=west"] {
         cluster.add(&[zone]);
     }

@@ -150,9 +150,9 @@ pub(crate) struct Script {
     /// Whether clients check the read rule.
     #[serde(default)]
     pub(crate) readers: bool,
-    /// Whether clients check the order rule.
+    /// Whether the clients of the order rule are the only ones, which saves time.
     #[serde(default)]
-    pub(crate) pipelines: bool,
+    pub(crate) only_pipelines: bool,
     /// The episodes, in order. Each starts after the world has settled.
     pub(crate) troubles: Vec<Episode>,
 }
@@ -194,7 +194,7 @@ impl Script {
             many_deletions: false,
             nearly_full: false,
             readers: false,
-            pipelines: true,
+            only_pipelines: false,
             only_pairs: false,
             one_coordinator: false,
             troubles,

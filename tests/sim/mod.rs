@@ -234,7 +234,9 @@ fn a_broken_rule_is_found() {
                 Rule::ReadLeases => spec.with_script(stories::crashes_with_readers()),
                 Rule::HeldReads => spec.with_script(stories::moves_with_readers()),
                 Rule::QuorumLease => spec.with_script(stories::cuts_with_pipelines()),
-                Rule::ReservationsSurvive => spec.with_script(stories::crashes_with_pipelines()),
+                Rule::Reservations | Rule::ReservationsSurvive | Rule::YoungReads => {
+                    spec.with_script(stories::crashes_with_pipelines())
+                }
                 Rule::NodeClock => spec.with_script(stories::wrong_clocks()),
                 Rule::PartsFollowChanges | Rule::RedirectBlocked => {
                     spec.with_script(stories::crashes_and_join())

@@ -23,7 +23,11 @@ use tokio::time::sleep;
 use super::client::{Client, request};
 use super::faults::Script;
 use super::precedence::{KeyUse, Step, contradiction};
+use super::subprocess::WorldSpec;
+use super::{in_parallel, seeds_or};
 
+/// The default number of seeds.
+const SEEDS: u64 = 12;
 const COUNTERS: usize = 30;
 const CLIENTS_PER_NODE: usize = 2;
 const GROUP: [&str; 3] = ["group:a", "group:b", "group:c"];
@@ -255,4 +259,17 @@ pub(crate) async fn run(seed: u64, script: &Script, nodes: &[SocketAddr], over: 
     let clients = 0..nodes.len() * CLIENTS_PER_NODE;
     join_all(clients.map(|client| history.send(seed, script, nodes, client, &over))).await;
     history.check();
+}
+
+/// Runs the faults of random worlds with only these clients. `CHICKADEE_SEEDS` chooses others.
+#[test]
+#[ignore = "slow: the gate runs it"]
+fn pipelines_fit_one_order_through_all_faults() {
+    let fails = |seed: &u64| {
+        let script = Script::draw(&mut StdRng::seed_from_u64(*seed));
+        let script = Script { only_pipelines: true, slow_disks: false, ..script };
+        WorldSpec::from_seed(*seed).with_script(script).run(true).is_none().then_some(*seed)
+    };
+    let failed: Vec<u64> = in_parallel(&seeds_or(SEEDS), fails).into_iter().flatten().collect();
+    assert!(failed.is_empty(), "seeds {failed:?} failed");
 }

@@ -37,7 +37,7 @@ fn world(nodes: usize, faults: Vec<Fault>) -> Script {
         saving: false,
         slow_disks: false,
         readers: false,
-        pipelines: false,
+        only_pipelines: false,
         only_pairs: false,
         one_coordinator: false,
         troubles: vec![Episode { quiet: 2_000, faults }],

@@ -30,7 +30,7 @@ fn strict(troubles: &[&[Fault]]) -> Script {
         saving: false,
         slow_disks: false,
         readers: false,
-        pipelines: false,
+        only_pipelines: false,
         only_pairs: false,
         one_coordinator: false,
         troubles,
@@ -91,20 +91,13 @@ pub(crate) fn crashes_with_readers() -> Script {
 /// Cuts off primaries whose clients keep reading, until the others have taken their slots.
 pub(crate) fn cuts_with_pipelines() -> Script {
     let cut = |node| [fault(Kind::Cut, node, 2_500)];
-    Script { pipelines: true, strict: false, ..strict(&[&cut(1), &cut(2), &cut(0)]) }
+    Script { only_pipelines: true, strict: false, ..strict(&[&cut(1), &cut(2), &cut(0)]) }
 }
 
 /// Kills primaries that hold the reservations of pipelines.
 pub(crate) fn crashes_with_pipelines() -> Script {
     let crash = |node| [fault(Kind::Crash, node, 1_500)];
-    Script { pipelines: true, strict: false, ..strict(&[&crash(1), &crash(2), &crash(0)]) }
-}
-
-#[test]
-#[ignore = "slow: the gate runs it"]
-fn pipelines_keep_one_order_through_failovers() {
-    run_story_with(&cuts_with_pipelines(), 0..2);
-    run_story_with(&crashes_with_pipelines(), 0..2);
+    Script { only_pipelines: true, strict: false, ..strict(&[&crash(1), &crash(2), &crash(0)]) }
 }
 
 /// Moves slots between zones while replicas serve reads.

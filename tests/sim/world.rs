@@ -43,6 +43,8 @@ const CLIENTS: usize = 2 * INITIAL_NODES;
 const TRACKING_EVERY: u64 = 4;
 /// One in this many worlds has workers that pop from queues.
 const WORKERS_EVERY: u64 = 3;
+/// One in this many worlds checks the order rule beside all others.
+const PIPELINES_EVERY: u64 = 5;
 /// One in this many worlds has transactions over several slots.
 pub(crate) const BANK_EVERY: u64 = 3;
 pub(crate) const CLIENT_PORT: u16 = 6379;
@@ -221,6 +223,8 @@ pub(crate) struct World {
     slowest: Duration,
     /// The slots whose copies differed at the last inspection.
     differing: DifferingSlots,
+    /// Whether the clients of the order rule run beside the others.
+    has_pipelines: bool,
 }
 
 impl World {
@@ -230,7 +234,7 @@ impl World {
         let nearly_full = ballast::is_in_world(seed, &script);
         let world = Self::scripted(seed, Script { nearly_full, ..script });
         locked(&world.state).has_databases = true;
-        world
+        Self { has_pipelines: seed % PIPELINES_EVERY == 3, ..world }
     }
 
     /// Creates a world with a fixed script. Everything else is drawn from the seed.
@@ -242,16 +246,19 @@ impl World {
             host_offsets: clocks::host_offsets(seed, hosts),
             ..WorldState::default()
         };
+        let clients = if script.only_pipelines {
+            vec!["pipelines".to_owned()]
+        } else {
+            (0..CLIENTS).map(|client| format!("c{client}")).collect()
+        };
         Self {
             seed,
             script,
             state: Arc::new(Mutex::new(state)),
-            names: HostNames {
-                nodes: (0..hosts).map(name).collect(),
-                clients: (0..CLIENTS).map(|client| format!("c{client}")).collect(),
-            },
+            names: HostNames { nodes: (0..hosts).map(name).collect(), clients },
             slowest: Duration::ZERO,
             differing: DifferingSlots::new(),
+            has_pipelines: false,
         }
     }
 
@@ -291,6 +298,23 @@ impl World {
             let script = self.script.clone();
             sim.host(name(node), move || run_node(node, seed, script.clone(), Arc::clone(&state)));
         }
+        if !self.script.only_pipelines {
+            self.add_clients(sim);
+        }
+        if self.script.only_pipelines || self.has_pipelines {
+            let (seed, script, state) = (self.seed, self.script.clone(), self.state.clone());
+            sim.client("pipelines", pipeline_and_check(seed, script, state));
+        }
+        let state = Arc::clone(&self.state);
+        sim.client("end", async move {
+            while !locked(&state).over {
+                tokio::time::sleep(Duration::from_millis(INSPECTION_MILLIS)).await;
+            }
+            Ok(())
+        });
+    }
+
+    fn add_clients(&self, sim: &mut Sim<'_>) {
         for client in 0..CLIENTS {
             let seed = self.seed.wrapping_mul(37).wrapping_add(client as u64);
             // Clients run Lua scripts only in every second world: bugs in commands are easier to
@@ -321,23 +345,12 @@ impl World {
         if self.script.readers {
             sim.client("readers", read_and_check(self.script.clone(), self.state.clone()));
         }
-        if self.script.pipelines {
-            let (seed, script, state) = (self.seed, self.script.clone(), self.state.clone());
-            sim.client("pipelines", pipeline_and_check(seed, script, state));
-        }
         if self.script.nearly_full {
             sim.client("ballast", fill_and_check(self.script.clone(), self.state.clone()));
         }
         if self.script.many_deletions {
             sim.client("deleter", delete_and_check(self.seed, self.state.clone()));
         }
-        let state = Arc::clone(&self.state);
-        sim.client("end", async move {
-            while !locked(&state).over {
-                tokio::time::sleep(Duration::from_millis(INSPECTION_MILLIS)).await;
-            }
-            Ok(())
-        });
     }
 
     /// Checks the invariants, and returns the next phase.
@@ -1022,6 +1035,10 @@ async fn pipeline_and_check(
     let address = |node| SocketAddr::new(turmoil::lookup(name(node)), CLIENT_PORT);
     let nodes: Vec<_> = (0..INITIAL_NODES).map(address).collect();
     super::order::run(seed, &script, &nodes, || locked(&state).checking).await;
+    if script.only_pipelines {
+        // There are no writers to wait for.
+        locked(&state).finished_clients = CLIENTS;
+    }
     Ok(())
 }
 

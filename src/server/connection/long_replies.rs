@@ -58,6 +58,15 @@ impl<B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'_, B, S> {
         self.server.is_short_of_reply_memory() && self.io.charged() <= WAITING_BYTES_MAX
     }
 
+    /// Returns whether a command that has just started is the connection's first `MGET`, and its
+    /// reply is not there yet. Its length tells how many more may be in flight.
+    #[inline]
+    pub(super) fn awaits_first_values(&self, spec: &CommandSpec) -> bool {
+        !self.forecast.is_measured
+            && spec.runs == Runs::FanOut(Merge::Array)
+            && self.shared.has_batch()
+    }
+
     /// Waits for the turn of a long reply, and sends the earlier replies meanwhile.
     pub(super) async fn wait_for_reply_memory(&mut self) {
         // No request of the batch has started, so `CLIENT PAUSE` need not wait for it.

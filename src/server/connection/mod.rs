@@ -483,7 +483,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             }
             if next != NextStep::Run
                 || self.is_full()
-                || last.is_some_and(ends_batch)
+                || last.is_some_and(|spec| ends_batch(spec) || self.awaits_first_values(spec))
                 || self.is_overdue()
                 || self.replies.awaits_peers() && !self.take_window_share(&mut shares)
             {
@@ -544,7 +544,11 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
     fn ends_read_ahead(&self, spec: Option<&CommandSpec>) -> bool {
         self.blocked.is_some()
             || self.is_full()
-            || spec.is_some_and(|spec| ends_batch(spec) || spec.lengthens() && self.is_overdue())
+            || spec.is_some_and(|spec| {
+                ends_batch(spec)
+                    || self.awaits_first_values(spec)
+                    || spec.lengthens() && self.is_overdue()
+            })
     }
 
     /// Runs the requests of the read-ahead, and stores the last command that ran in `last`.

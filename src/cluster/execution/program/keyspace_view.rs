@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chickadee_base::resp::{Encoder, Proto, Reply};
+use chickadee_base::ring::slot_of;
 use chickadee_base::types::{Db, Key};
+use chickadee_command::key::scan::SlotKeysCommand;
 use chickadee_command::key::scan::{Scan, keys_reply};
 use chickadee_command::{CommandSpec, Id, Keyspace, KeyspaceCommand, OwnedCommand};
 use chickadee_store::{Cursor, Store};
@@ -163,37 +165,36 @@ impl KeyspaceView {
         }
     }
 
-    /// Answers a command that reads the keyspace. `command` is its parsed form, unless it is about
-    /// one slot.
+    /// Answers a command that reads the keyspace. `command` is its parsed form.
     pub(super) fn answer<'d, R: KeyspaceRun<'d>>(
         &self,
         run: &mut R,
         store: &Store,
-        (command, mut query): (Option<KeyspaceCommand<'_>>, KeyspaceQuery),
+        (command, mut query): (KeyspaceCommand<'_>, KeyspaceQuery),
         reply: &mut Encoder<'_>,
     ) -> Result<(), R::Stop> {
         let db = query.command.db;
         match command {
-            Some(KeyspaceCommand::Keys(pattern)) => {
+            KeyspaceCommand::Keys(pattern) => {
                 self.answer_keys(run, pattern, reply, |names, _, reply| {
                     keys_reply(names, reply);
                 })
             }
-            Some(KeyspaceCommand::Scan(scan)) if !self.replies.contains_key(&query.key()) => {
+            KeyspaceCommand::Scan(scan) if !self.replies.contains_key(&query.key()) => {
                 let empty = ScanPage::empty(db);
                 let mut pages = self.pages.iter().rev().map(|page| &**page);
                 let page = self.is_flushed(db).then_some(&empty);
                 let page = page.or_else(|| pages.find(|page| page.covers(db, &scan)));
                 page.ok_or_else(|| run.ask(query))?.serve(run, store, &scan, reply)
             }
-            Some(KeyspaceCommand::DbSize) => {
+            KeyspaceCommand::DbSize => {
                 match self.reply_to(run, query, &Reply::Integer(0))? {
-                    Reply::Integer(count) => reply.integer(count + run.buffer().added_keys()),
+                    Reply::Integer(count) => reply.integer(count + run.buffer().added_keys(None)),
                     other => put(other, reply),
                 }
                 Ok(())
             }
-            Some(KeyspaceCommand::RandomKey) => {
+            KeyspaceCommand::RandomKey => {
                 query.draw = run.next_draw();
                 if query.draw < RANDOM_KEYS_MAX {
                     let found = self.reply_to(run, query, &Reply::Null)?;
@@ -218,6 +219,35 @@ impl KeyspaceView {
                 Ok(())
             }
         }
+    }
+
+    /// Answers a command about the keys of one slot.
+    pub(super) fn answer_for_slot<'d, R: KeyspaceRun<'d>>(
+        &self,
+        run: &mut R,
+        command: SlotKeysCommand,
+        query: KeyspaceQuery,
+        reply: &mut Encoder<'_>,
+    ) -> Result<(), R::Stop> {
+        let empty = Reply::Array(Vec::new());
+        let is_count = matches!(command, SlotKeysCommand::Count(_));
+        let stored =
+            self.reply_to(run, query, if is_count { &Reply::Integer(0) } else { &empty })?;
+        let buffer = run.buffer();
+        match (command, stored) {
+            (SlotKeysCommand::Count(slot), Reply::Integer(count)) => {
+                reply.integer(count + buffer.added_keys(Some(slot)))
+            }
+            (SlotKeysCommand::Names { slot, count }, Reply::Array(found)) => {
+                let kept =
+                    names_in(found).filter(|name| buffer.exists_if_written(name) != Some(false));
+                let created = buffer.created_keys().into_iter().map(|(name, _)| name);
+                let names = kept.cloned().chain(created.filter(|name| slot_of(name) == slot));
+                keys_reply(&Vec::from_iter(names.take(count)), reply);
+            }
+            (_, error) => put(error, reply),
+        }
+        Ok(())
     }
 
     /// Returns the stored reply, or `empty` if the database counts as empty.

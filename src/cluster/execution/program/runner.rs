@@ -646,22 +646,24 @@ impl Runner<'_> {
         if self.options.scope != Scope::Cluster {
             return self.interrupt(RunResult::OutOfScope(None));
         }
+        let query = KeyspaceQuery::new(spec, db, args);
+        self.charge_work(self.buffer.key_count() / KEYS_PER_WORK)?;
         let command = match SlotKeysCommand::parse(spec, args) {
-            Ok(Some(_)) => Ok(None),
-            Ok(None) => KeyspaceCommand::parse(spec, args).map(Some),
+            Ok(Some(command)) => {
+                return history.keyspace.answer_for_slot(self, command, query, reply);
+            }
+            Ok(None) => KeyspaceCommand::parse(spec, args),
             Err(error) => Err(error),
         };
-        let query = KeyspaceQuery::new(spec, db, args);
         match command {
             Err(error) => error.encode(reply),
-            Ok(Some(KeyspaceCommand::Flush { .. })) if history.is_recording() => {
+            Ok(KeyspaceCommand::Flush { .. }) if history.is_recording() => {
                 self.interruption
                     .get_or_insert(Interruption::Checkpoint(query.command, reply.proto()));
                 return Err(Stop::Restart);
             }
-            Ok(Some(KeyspaceCommand::Flush { .. })) => return Err(self.ask(query)),
+            Ok(KeyspaceCommand::Flush { .. }) => return Err(self.ask(query)),
             Ok(command) => {
-                self.charge_work(self.buffer.key_count() / KEYS_PER_WORK)?;
                 let store = &self.programs.context.store;
                 history.keyspace.answer(self, store, (command, query), reply)?;
             }

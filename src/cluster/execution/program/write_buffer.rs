@@ -365,10 +365,14 @@ impl<'d> WriteBuffer<'d> {
         created.filter(|entry| entry.key.db() == self.db).filter_map(with_type).collect()
     }
 
-    /// Returns the number by which the program has changed the size of the selected database.
-    pub(super) fn added_keys(&self) -> i64 {
-        let written =
-            self.entries.iter().filter(|it| it.written.is_some() && it.key.db() == self.db);
+    /// Returns the number by which the program has changed the size of the selected database, or of
+    /// one of its slots.
+    pub(super) fn added_keys(&self, only: Option<Slot>) -> i64 {
+        let is_counted = |(slot, _)| only.is_none_or(|only| only == slot);
+        let written = self
+            .entries
+            .iter()
+            .filter(|it| it.written.is_some_and(is_counted) && it.key.db() == self.db);
         let exists = |entry: &Entry| !matches!(entry.content, Content::Absent);
         written.map(|it| i64::from(exists(it)) - i64::from(it.was_stored(self.options.now))).sum()
     }

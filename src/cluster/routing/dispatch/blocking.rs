@@ -242,8 +242,28 @@ impl BlockingCommand {
         let is_absent =
             |args: &Vec<_>| keys(spec, args).any(|key| of_key(key).is_some_and(can_skip));
         while parts.pop_if(|args| is_absent(args)).is_some() {}
+        // Idle workers must not all reserve their keys just because one was not empty a moment ago.
+        let is_idle = wakeup.is_none() && parts.iter().any(is_absent);
+        while is_idle
+            && let [_, .., last] = &*parts
+            && self.is_missing(last).await
+        {
+            parts.pop();
+            while parts.pop_if(|args| is_absent(args)).is_some() {}
+        }
         let is_first_absent = parts.first().is_some_and(is_absent);
-        self.pop(parts, is_first_absent, has_waited).await
+        // Transactions on all keys would queue behind each other, and behind the pushes. So a new
+        // client that is refused blocks instead, and is woken in its turn.
+        let is_urgent = self.time_left().is_some_and(|left| left < COARSE_TIMEOUT_MIN / 2);
+        let may_lock = wakeup.is_some() || !has_waited && is_urgent;
+        self.pop(parts, is_first_absent, has_waited, may_lock).await
+    }
+
+    /// Asks whether the key of a part is missing, without reserving it.
+    async fn is_missing(&self, part: &[&[u8]]) -> bool {
+        let Some(key) = keys(self.owned.command.spec, part).next() else { return false };
+        let reply = self.reply_to(Id::Type.spec(), &[b"type", key], self.owned.reply_limit).await;
+        reply.starts_with(b"+none")
     }
 
     /// Returns whether a reply makes the command go on to its other keys, or keep waiting.
@@ -254,11 +274,14 @@ impl BlockingCommand {
     }
 
     /// Runs the first of `parts` that finds an item. Each is the command for one of its keys.
+    /// If the primaries keep refusing, it runs as a transaction with `may_lock`, and else finds
+    /// none.
     async fn pop(
         &self,
         mut parts: Vec<Vec<&[u8]>>,
         mut is_first_absent: bool,
         has_waited: bool,
+        may_lock: bool,
     ) -> Bytes {
         let OwnedCall { command, connection, context, proto, reply_limit, .. } = &self.owned;
         let mut attempts = 0;
@@ -270,6 +293,8 @@ impl BlockingCommand {
                 attempts += 1;
                 let call = self.owned.call(&parts[0], &self.dispatcher.context);
                 Box::pin(self.dispatcher.coordinator.pop_first(&call, context, &parts)).await
+            } else if !may_lock {
+                break;
             } else {
                 let reply =
                     self.reply_to(command.spec, &command.borrowed_args(), *reply_limit).await;
