@@ -41,7 +41,7 @@
 //! | `status` | `StatusReporter` | data for the admin interface |
 //! | `routing/dispatch` | `Dispatcher`\* | carries out the plan for a command, script, `MULTI` or blocking command |
 //! | `execution/script` | `ScriptCatalog`\* | `SCRIPT` and `FUNCTION` |
-//! | `routing/coordinator` | `Coordinator`\* | sends, retries and fans out operations |
+//! | `routing/coordinator` | `Coordinator`\* | sends, retries and fans out operations; runs pipelines in order |
 //! | `execution/transaction` | `Transactions`, `Transactor`\* | the coordinator's half of the two-phase commit; group commits; forwarding; inquiries |
 //! | `routing/keyspace` | `KeyspaceCommands`\* | `SCAN`, `FLUSHALL` and the like |
 //! | `execution/executor` | `SlotExecutor`\* | the entry to a primary; its half of scripts and transactions |
@@ -55,7 +55,7 @@
 //! | `events/publisher` | `Summaries`, `Publisher`\* | sends messages to the nodes that have subscribers, in commit order; spools them for a stalled node; disconnects subscribers that may have missed one |
 //! | `usage` | `Usage`, `UsageCollector`\* | samples operations, and gathers the stats of all nodes |
 //! | `copies/replication` | `Replication`, `Replicator`\* | queues, sends and applies writes; grants read leases |
-//! | `execution/locks` | `KeyLocks` | key locks and intent tables |
+//! | `execution/locks` | `KeyLocks` | key locks, reservations and intent tables |
 //! | `copies/room` | `RoomSurveyor`\* | whether the copies of an absent member fit into the other nodes |
 //! | `peers/remote_clients` | `RemoteClients`\* | asks other nodes about their clients |
 //! | `peers/peer_calls` | `PeerCalls`\* | calls other nodes, and notes whether they answer |

@@ -186,7 +186,6 @@ fn repeated_keys_commands_see_the_writes_of_their_script_without_committing_them
         items(client.run(&["eval", script, "0"])).iter().filter_map(Reply::text).collect();
     let old = ["w:7:old", "w:40:old"].map(str::to_owned);
     assert_eq!(found, (1..=200).map(|it| format!("w:{it}:new")).chain(old).collect());
-    assert!(cluster.nodes[0].metric("chickadee_transaction_splits_total", "") <= 2.0);
 }
 
 #[test]

@@ -13,6 +13,7 @@ const REMOVED: &[&str] = &[
     "sentinel_unordered_queries_total",
     "provisional_writes_carried_total",
     "provisional_writes_dropped_total",
+    "transaction_splits_total",
     "deputy_takeovers_total",
     "handovers_total_released",
     "slots_acting",

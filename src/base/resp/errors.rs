@@ -138,8 +138,8 @@ pub fn try_again(why: &str) -> String {
 /// up on them.
 pub const NODE_STALLED: &str = "TRYAGAIN this node was stalled: reconnect";
 
-/// Returns the error for a script or `MULTI` that fails after a part of it was committed. Some
-/// transactions commit in several parts instead of atomically, such as those that contain a flush.
+/// Returns the error for a script or `MULTI` that fails after a part of it was committed. That can
+/// happen after its flush, or on the cluster port after a command on the whole keyspace.
 /// The error is never `TRYAGAIN`, which would tell the client that nothing was executed.
 pub fn after_writes(error: &str) -> String {
     let (code, cause) = error.split_once(' ').unwrap_or(("ERR", error));

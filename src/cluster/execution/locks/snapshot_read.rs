@@ -1,12 +1,12 @@
 //! Keeps `MGET` and `EXISTS` over several slots from seeing only some of a transaction's writes.
 //!
-//! These commands are split into *parts*, each with the keys of one slot. The parts run without
-//! locks, and each reports how long ago the intent table of its slot changed. Suppose that one part
-//! saw a transaction's writes and another part missed them. A read waits for an intent on its keys,
-//! so the second part ran before its slot stored the intent, and thus before the commit. The first
-//! part's slot applied its intent after the commit, so its intent table changed while the command
-//! was running. So the reply is consistent if no intent table has changed since the command began.
-//! Otherwise the command runs again under shared locks.
+//! On the cluster port and at replicas, these commands are split into *parts*, each with the keys
+//! of one slot. The parts run without locks, and each reports how long ago the intent table of its
+//! slot changed. Suppose that one part saw a transaction's writes and another part missed them. A
+//! read waits for an intent on its keys, so the second part ran before its slot stored the intent,
+//! and thus before the commit. The first part's slot applied its intent after the commit, so its
+//! intent table changed while the command was running. So the reply is consistent if no intent
+//! table has changed since the command began. Otherwise the command runs again under shared locks.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Runs a command over many slots: gives each node its share of the keys, and merges the replies.
 //!
+//! This is not atomic by itself. `many_keys` says which commands take this way.
+//!
 //! The slots start in *steps*. A step runs this node's slots at once, and sends those of each other
 //! node as one part (`pending_parts`). Only a slot that is refused, or must wait for an earlier
 //! command, becomes a command of its own.
