@@ -57,8 +57,15 @@ pub fn tolerance(spec: &CommandSpec, args: Args<'_>) -> u8 {
             length.and_then(|it| it.try_into().ok()).unwrap_or(TOLERATES_ALL)
         }
         Id::XTrim | Id::XDel => 0,
-        Id::Get | Id::LPush | Id::RPush | Id::LPushX | Id::RPushX | Id::ZAdd => TOLERATES_ALL,
-        Id::Expire | Id::PExpire | Id::Watch => TOLERATES_ALL,
+        Id::Get
+        | Id::LPush
+        | Id::RPush
+        | Id::LPushX
+        | Id::RPushX
+        | Id::ZAdd
+        | Id::Expire
+        | Id::PExpire
+        | Id::Watch => TOLERATES_ALL,
         _ if spec.group == Group::Stream || spec.flags.has(Flags::BLOCKING) => TOLERATES_ALL,
         _ => 0,
     }

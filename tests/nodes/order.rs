@@ -247,3 +247,21 @@ fn a_large_transaction_is_atomic_or_refused() {
     assert!(format!("{refusal:?}").contains("pipeline"), "{refusal:?}");
     assert_eq!(items(run(&mut client, "mget k0 last")), [bulk("v"), bulk("v")]);
 }
+
+#[test]
+fn workers_that_pass_the_same_empty_queues_do_not_wait_for_each_other() {
+    let cluster = Cluster::started(3, &[]);
+    run(&mut cluster.client(0), &format!("rpush low {}", keys(2_400, "")));
+    thread::scope(|scope| {
+        for mut worker in (0..24).map(|number| cluster.client(number % 3)) {
+            scope.spawn(move || {
+                for _ in 0..100 {
+                    assert_eq!(items(run(&mut worker, "brpop high medium low 0"))[0], bulk("low"));
+                }
+            });
+        }
+    });
+    let waits =
+        cluster.nodes.iter().map(|node| node.metric("chickadee_lock_waits_total", "served"));
+    assert!(waits.sum::<f64>() < 1.0);
+}

@@ -122,7 +122,7 @@ impl Command {
             Self::Raise(index) => format!("INCR {}", key(*index)),
             Self::Read(keys) if keys.len() == 1 => format!("GET {}", key(keys[0])),
             Self::Read(keys) => {
-                format!("MGET {}", Vec::from_iter(keys.iter().map(|it| key(*it))).join(" "))
+                format!("MGET {}", keys.iter().map(|it| key(*it)).collect::<Vec<_>>().join(" "))
             }
             Self::SetPair(first, number) => {
                 format!("MSET {} {number} {} {number}", key(*first), key(first + 1))

@@ -62,7 +62,9 @@ impl Graph {
         let mut last = None;
         for ((key, ..), members) in groups {
             if let Some((_, end)) = last.filter(|(last_key, _)| *last_key == key) {
-                members.iter().for_each(|member| self.0[*member].push(end));
+                for member in &members {
+                    self.0[*member].push(end);
+                }
             }
             last = Some((key, self.add_node(members)));
         }

@@ -44,9 +44,17 @@ impl Barrier {
         *self = Self::default();
     }
 
-    /// Records that a request has started.
+    /// Records that a request has started. Later writes wait for a *loose* read. `is_leased` says
+    /// that readers at a replica may miss the last write until it is acknowledged.
     #[inline]
-    pub(super) const fn record(&mut self, class: RequestClass) {
+    pub(super) const fn record(
+        &mut self,
+        class: RequestClass,
+        is_loose_read: bool,
+        is_leased: bool,
+    ) {
+        self.has_loose_read |= is_loose_read;
+        self.has_leased_write |= is_leased;
         self.in_flight = match (class, self.in_flight) {
             (RequestClass::Global | RequestClass::Subscription, _) | (_, InFlight::Global) => {
                 InFlight::Global
@@ -59,16 +67,6 @@ impl Barrier {
                 InFlight::Commands
             }
         };
-    }
-
-    /// Makes later writes wait for the read that has just started.
-    pub(super) const fn record_loose_read(&mut self) {
-        self.has_loose_read = true;
-    }
-
-    /// Records that readers at a replica may miss the last write until it is acknowledged.
-    pub(super) const fn record_leased_write(&mut self) {
-        self.has_leased_write = true;
     }
 
     /// Makes later requests wait for an `EXEC` that loads or removes scripts. In a backlog

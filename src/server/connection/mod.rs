@@ -689,6 +689,22 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
         }
     }
 
+    /// Returns whether a proxied command is a read that a later write could overtake.
+    #[inline]
+    fn is_loose_read(&self, spec: &CommandSpec, args: usize) -> bool {
+        let is_spread = matches!(spec.runs, Runs::FanOut(_)) && args > 2;
+        !spec.is_write() && !self.shared.has_batch() && (self.is_ordered || is_spread)
+    }
+
+    #[inline]
+    fn pipelining_of(&self, class: RequestClass, is_alone: bool) -> Pipelining {
+        match (is_alone || class == RequestClass::Global, self.is_ordered) {
+            (true, _) => Pipelining::None,
+            (false, true) => Pipelining::Ordered,
+            (false, false) => Pipelining::BySlot,
+        }
+    }
+
     /// Starts the request at index `at` of the read-ahead, and adds its reply to `replies`, either
     /// complete or pending.
     fn start_request(
@@ -720,13 +736,7 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
             Ok(spec) => {
                 self.barrier.record_queued(spec, &self.session);
                 let is_alone = request.range == (0..self.io.input.len());
-                self.shared.set_pipelining(
-                    match (is_alone || class == RequestClass::Global, self.is_ordered) {
-                        (true, _) => Pipelining::None,
-                        (false, true) => Pipelining::Ordered,
-                        (false, false) => Pipelining::BySlot,
-                    },
-                );
+                self.shared.set_pipelining(self.pipelining_of(class, is_alone));
                 let mut parts = RequestContext {
                     server: self.server,
                     backend: self.backend,
@@ -739,22 +749,14 @@ impl<'a, B: Backend, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, B, S> {
                     key_position: self.requests.key_position(at),
                     bundles: &self.bundles,
                     is_alone,
-
                     blocked: &mut self.blocked,
                 };
                 let (route, followed) = parts.run(spec, &args, wanted);
                 after = followed;
                 if !is_alone {
-                    self.barrier.record(class);
-                    if route == Route::Proxied && class == RequestClass::Command && !spec.is_write()
-                    {
-                        let is_spread = matches!(spec.runs, Runs::FanOut(_)) && args.len() > 2;
-                        if !self.shared.has_batch() && (self.is_ordered || is_spread) {
-                            self.barrier.record_loose_read();
-                        }
-                    } else if self.replies.is_last_write_leased() {
-                        self.barrier.record_leased_write();
-                    }
+                    let is_proxied = route == Route::Proxied && class == RequestClass::Command;
+                    let is_loose = is_proxied && self.is_loose_read(spec, args.len());
+                    self.barrier.record(class, is_loose, self.replies.is_last_write_leased());
                 }
                 self.counts.count(spec, route);
                 if let Some(read) = Read::of(spec, &args) {

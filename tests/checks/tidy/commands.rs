@@ -12,7 +12,7 @@ use super::{assert_tidy, product};
 /// The commands on keys that `cluster` itself issues, by the end of the file's path.
 const ISSUED: &[(&str, &[&str])] = &[
     ("coordinator/delete_match.rs", &["Unlink"]),
-    ("dispatch/blocking.rs", &["XRevRange"]),
+    ("dispatch/blocking.rs", &["XRevRange", "Type"]),
     ("dispatch/shared_wait.rs", &["Exists"]),
 ];
 

@@ -26,7 +26,6 @@ fn micros(time: Instant) -> u64 {
     u64::try_from(time.since_origin().as_micros()).unwrap_or(u64::MAX)
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "only the low bits are used")]
 const fn index_of(hash: u64) -> usize {
     (hash >> 8) as usize % ENTRIES
 }

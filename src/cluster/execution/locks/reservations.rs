@@ -78,7 +78,7 @@ impl SlotReservations {
             let is_own = |it: &&mut Reservation| it.reserver == reserver && it.access == access;
             if let Some(own) = self.0.iter_mut().find(is_own) {
                 own.keys.extend(keys);
-                own.keys.sort();
+                own.keys.sort_unstable();
             } else {
                 keys.sort_unstable();
                 self.0.push(Reservation { reserver, access, keys, confirmed_at: now });

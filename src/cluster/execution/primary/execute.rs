@@ -7,7 +7,7 @@ use chickadee_base::resp::errors;
 use chickadee_base::types::Receipt;
 use chickadee_command::table::parse;
 use chickadee_command::{
-    CommandSpec, EntryView, Flags, Keyspace as _, Merge, Runs, blocking, transaction,
+    CommandSpec, EntryView, Flags, Keyspace as _, Merge, Property, Runs, blocking, transaction,
 };
 use chickadee_peer::quarantine::thread::{Stage, begin_stage};
 use chickadee_peer::wire::leg::ReservationId;
@@ -17,6 +17,7 @@ use chickadee_store::{KeyPlace, Shard, SlotHeader};
 use super::Primary;
 use super::eviction::{memory_needed, needs_memory, reserve_memory};
 use super::keyspace::{MemoryShortage, SlotKeyspace};
+use super::watch::state_of;
 use crate::copies::replication::abridge::Provenance;
 use crate::execution::locks::table::Access;
 use crate::fault_injection::Rule;
@@ -345,7 +346,28 @@ impl Primary {
         {
             return Some(ExecutionResult::Locked);
         }
+        if matches!(obstacle, Some(ExecutionResult::Locked)) && self.pops_nothing(shard, operation)
+        {
+            let keys = || parse::keys(spec, &slot_op.args).map(|name| (name, Access::Read));
+            return self.obstacle_for(shard, spec, slot_op, context.reservation, keys);
+        }
         obstacle
+    }
+
+    /// Returns whether an operation is a pop whose keys are missing. It then only reads, and need
+    /// not wait for the workers that have reserved those keys on their way to another queue.
+    #[cold]
+    fn pops_nothing(
+        &self,
+        shard: &Shard,
+        Operation { spec, slot_op, now, .. }: Operation<'_, '_>,
+    ) -> bool {
+        let is_missing = |name| {
+            let place = self.context.store.place_in(slot_op.slot, slot_op.db, name);
+            !state_of(shard.find(slot_op.slot, place.stored()), now).is_live
+        };
+        (spec.flags.has(Flags::BLOCKING) || spec.id.has(Property::Pops))
+            && parse::keys(spec, &slot_op.args).all(is_missing)
     }
 
     /// Like [`Self::obstacle`], for an operation that accesses the given keys.

@@ -236,14 +236,14 @@ impl KeyspaceView {
         let buffer = run.buffer();
         match (command, stored) {
             (SlotKeysCommand::Count(slot), Reply::Integer(count)) => {
-                reply.integer(count + buffer.added_keys(Some(slot)))
+                reply.integer(count + buffer.added_keys(Some(slot)));
             }
             (SlotKeysCommand::Names { slot, count }, Reply::Array(found)) => {
                 let kept =
                     names_in(found).filter(|name| buffer.exists_if_written(name) != Some(false));
                 let created = buffer.created_keys().into_iter().map(|(name, _)| name);
                 let names = kept.cloned().chain(created.filter(|name| slot_of(name) == slot));
-                keys_reply(&Vec::from_iter(names.take(count)), reply);
+                keys_reply(&names.take(count).collect::<Vec<_>>(), reply);
             }
             (_, error) => put(error, reply),
         }
@@ -305,7 +305,7 @@ fn put(known: &Reply, reply: &mut Encoder<'_>) {
     match known {
         Reply::Integer(number) => reply.integer(*number),
         Reply::Bulk(name) => reply.bulk(name),
-        Reply::Array(found) => keys_reply(&Vec::from_iter(names_in(found)), reply),
+        Reply::Array(found) => keys_reply(&names_in(found).collect::<Vec<_>>(), reply),
         Reply::Error(error) => reply.error(error),
         _ => reply.optional(None),
     }

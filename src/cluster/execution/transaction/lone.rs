@@ -349,7 +349,9 @@ impl LoneProgram {
                 return Ok(());
             };
             let history = Arc::make_mut(&mut driver.history);
-            records.into_iter().for_each(|record| history.push(record));
+            for record in records {
+                history.push(record);
+            }
             driver.wanted = WantedKeys::new();
             self.retries_until = None;
             self.has_written = true;
@@ -375,7 +377,9 @@ impl LoneProgram {
             }
         }
         let history = Arc::make_mut(&mut driver.history);
-        records.iter().for_each(|record| history.push(record.clone()));
+        for record in records {
+            history.push(record.clone());
+        }
         history.push(Record::new(&flush.borrowed_args(), Bytes::from_static(b"+OK\r\n")));
         history.keyspace.assume_flush(flush);
         true

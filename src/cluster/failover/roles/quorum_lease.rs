@@ -136,7 +136,10 @@ impl QuorumLease {
 
     /// Fails the replies that wait for the lease, because this node has dropped its roles.
     pub(super) fn fail_waiters(&self) {
-        std::mem::take(&mut lock(&self.waiters).0).values().for_each(|waiter| waiter.disown());
+        let waiters = std::mem::take(&mut lock(&self.waiters).0);
+        for waiter in waiters.values() {
+            waiter.disown();
+        }
     }
 }
 

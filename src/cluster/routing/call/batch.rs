@@ -90,8 +90,8 @@ struct SplitCommand {
 }
 
 impl Batch {
-    pub(crate) fn new(connection: &Arc<ConnectionState>, stalls: u64) -> Box<Self> {
-        Box::new(Self {
+    pub(crate) fn new(connection: &Arc<ConnectionState>, stalls: u64) -> Self {
+        Self {
             connection: Arc::clone(connection),
             parts: PooledBuffer::with_capacity(INITIAL_CAPACITY),
             operations: Vec::with_capacity(INITIAL_OPERATIONS),
@@ -100,7 +100,7 @@ impl Batch {
             cut: None,
             stalls,
             timed_out: None,
-        })
+        }
     }
 
     /// Appends a command on one slot.

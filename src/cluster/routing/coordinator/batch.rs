@@ -72,7 +72,7 @@ impl Coordinator {
         let BundleList { batch, next, .. } = &mut *lock(&bundles.0);
         let state = batch.get_or_insert_with(|| {
             let number = std::mem::replace(next, next.wrapping_add(1));
-            let batch = Some(Batch::new(call.connection, self.roles.stalls()));
+            let batch = Some(Box::new(Batch::new(call.connection, self.roles.stalls())));
             BatchState { number, answered: 0, batch, wave: None }
         });
         let batch = state.batch.as_mut().expect("BUG: a command follows a batch that has started");

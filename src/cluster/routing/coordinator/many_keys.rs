@@ -103,7 +103,7 @@ impl Coordinator {
             turns.extend(slots.into_iter().map(|slot| connection.join(slot, None)));
         }
         let work = if fits_batch(call.args.len(), args_len(call.args)) {
-            let mut batch = Batch::new(&connection, self.roles.stalls());
+            let mut batch = Box::new(Batch::new(&connection, self.roles.stalls()));
             batch.push_split(call, context, merge, splitter);
             Ok(batch)
         } else {
@@ -118,7 +118,9 @@ impl Coordinator {
                 Ok(batch) => coordinator.run_to_end(batch).await,
                 Err(program) => Box::pin(coordinator.run_wide(program, &connection)).await,
             };
-            turns.iter_mut().for_each(|turn| turn.set_outcome(CommandOutcome::Served));
+            for turn in &mut turns {
+                turn.set_outcome(CommandOutcome::Served);
+            }
             reply
         }))
     }
@@ -140,7 +142,7 @@ impl Coordinator {
         context: &OperationContext,
         parts: &[Vec<&[u8]>],
     ) -> Option<Vec<Bytes>> {
-        let mut batch = Batch::new(call.connection, self.roles.stalls());
+        let mut batch = Box::new(Batch::new(call.connection, self.roles.stalls()));
         for args in parts {
             let slot = slot_of(keys(call.spec, args).next()?);
             batch.push_operation(&CommandCall { args, ..*call }, context, slot);

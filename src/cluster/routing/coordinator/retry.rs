@@ -239,11 +239,7 @@ impl ProxiedCommand {
                 && last.as_ref().is_some_and(|(_, tried)| tried.is_in_doubt())
             {
                 let is_queued = self.turn.hold_followers();
-                let fate = match self.fate.take() {
-                    Some(fate) => fate,
-                    None => Box::pin(self.inquire(id)).await,
-                };
-                match fate {
+                match Box::pin(self.fate_of(id)).await {
                     WriteFate::Executed(reply) if !reply.is_empty() => return self.replay(reply),
                     WriteFate::NotExecuted => {
                         restarts_timeout = is_queued && !self.has_timed_out();
@@ -285,13 +281,30 @@ impl ProxiedCommand {
             if self.has_timed_out() {
                 return self.give_up();
             }
-            let mut addressee = next.unwrap_or_else(|| self.coordinator.roles.route(self.slot));
-            if addressee.failover && needs_primary {
-                Box::pin(self.coordinator.await_failover(self.slot)).await;
-                addressee.failover = false;
-            }
-            last = Some((addressee, self.try_at(addressee).await));
+            last = Some(self.try_next(next, needs_primary).await);
         }
+    }
+
+    /// Returns the fate of the write, and inquires unless it is known.
+    async fn fate_of(&mut self, id: AttemptId) -> WriteFate {
+        match self.fate.take() {
+            Some(fate) => fate,
+            None => self.inquire(id).await,
+        }
+    }
+
+    /// Makes an attempt at `next`, or else where the slot is routed now.
+    async fn try_next(
+        &mut self,
+        next: Option<Target>,
+        needs_primary: bool,
+    ) -> (Target, AttemptResult) {
+        let mut addressee = next.unwrap_or_else(|| self.coordinator.roles.route(self.slot));
+        if addressee.failover && needs_primary {
+            Box::pin(self.coordinator.await_failover(self.slot)).await;
+            addressee.failover = false;
+        }
+        (addressee, self.try_at(addressee).await)
     }
 
     /// Waits until the client can take another reply. Returns whether earlier replies have made

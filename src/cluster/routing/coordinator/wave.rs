@@ -46,6 +46,9 @@ use crate::routing::call::batch::{Batch, Cut};
 /// other nodes hold their keys meanwhile.
 const SILENCE: Duration = Duration::from_millis(50);
 
+/// An element for each of some nodes.
+type ByNode<T> = SmallVec<[(NodeId, T); 2]>;
+
 /// The command before which a wave ends, and the reason if it was cut.
 #[derive(Clone, Copy)]
 struct WaveEnd {
@@ -88,11 +91,7 @@ impl WaveEnd {
 }
 
 /// Returns the element for a node, which is added if necessary.
-fn of_node<T>(
-    all: &mut SmallVec<[(NodeId, T); 2]>,
-    node: NodeId,
-    new: impl FnOnce() -> T,
-) -> &mut T {
+fn of_node<T>(all: &mut ByNode<T>, node: NodeId, new: impl FnOnce() -> T) -> &mut T {
     let index = all.iter().position(|(known, _)| *known == node).unwrap_or_else(|| {
         all.push((node, new()));
         all.len() - 1
@@ -242,7 +241,7 @@ impl Coordinator {
         batch: &Batch,
         planned: &PlannedWave,
         pivot: Option<NodeId>,
-    ) -> (SmallVec<[(NodeId, ReservedLeg); 2]>, Operations, Vec<WaveKey>) {
+    ) -> (ByNode<ReservedLeg>, Operations, Vec<WaveKey>) {
         let operations = batch.operations_of(batch.next..batch.next + planned.wave.len);
         let mut legs = SmallVec::new();
         let mut at_pivot = Operations::new();
@@ -311,7 +310,7 @@ impl Coordinator {
                 let cut = match refusal {
                     Refusal::NotPrimary(hint) => {
                         hint.inspect(|it| {
-                            self.note_other_primary(operation.slot, leg.node, Some(*it))
+                            self.note_other_primary(operation.slot, leg.node, Some(*it));
                         });
                         Cut::Unavailable
                     }
@@ -349,7 +348,7 @@ impl Coordinator {
     async fn run_and_release(
         self: &Arc<Self>,
         batch: &mut Batch,
-        legs: SmallVec<[(NodeId, ReservedLeg); 2]>,
+        legs: ByNode<ReservedLeg>,
         id: ReservationId,
         end: usize,
         slow_log: &SlowLog,

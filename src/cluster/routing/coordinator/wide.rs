@@ -26,6 +26,7 @@ use super::leg::SentLeg;
 use crate::execution::executor::queue::LOCKED;
 use crate::execution::locks::table::{Access, lock_hash};
 use crate::execution::primary::eviction::memory_for;
+use crate::execution::transaction::group_commit::STALLED;
 use crate::limits::FAN_OUT_STEP;
 use crate::routing::call::connection::ConnectionState;
 use crate::routing::call::outcome::finish;
@@ -107,7 +108,8 @@ impl Coordinator {
             keys,
             id: open.id,
         };
-        let reply = match self.reserve_all(&wide).await {
+        let stalls = self.roles.stalls();
+        let mut reply = match self.reserve_all(&wide).await {
             Ok(()) => {
                 drop(permit);
                 let context =
@@ -126,6 +128,10 @@ impl Coordinator {
             Err(error) => error_reply(*proto, &error),
         };
         self.release_slots(open.id, wide.keys.iter().map(|(slot, _)| *slot));
+        // The primaries drop the reservations of a node that does not answer.
+        if !spec.is_write() && self.transactor.has_stalled_since(stalls) {
+            reply = error_reply(*proto, &errors::try_again(STALLED));
+        }
         reply
     }
 

@@ -51,7 +51,9 @@ const COARSE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TICK_NANOS: u32 = 40_000_000;
 
 /// The attempts of a pop over several keys before it runs as a transaction.
-const POP_ATTEMPTS: u32 = 3;
+const POP_ATTEMPTS: u32 = 8;
+/// The pause after such an attempt was refused, in which a push that waits can run.
+const REFUSED_PAUSE: Duration = Duration::from_millis(1);
 
 /// The function that starts one attempt of a blocking command.
 type AttemptFn =
@@ -312,7 +314,7 @@ impl BlockingCommand {
                 // Another client has emptied the key meanwhile, or the first one was missing.
                 Some((position, reply)) if is_null(&reply) && position + 1 < parts.len() => {}
                 Some((_, reply)) => return reply,
-                None => {}
+                None => tokio::time::sleep(REFUSED_PAUSE).await,
             }
         }
         null_reply(*proto)

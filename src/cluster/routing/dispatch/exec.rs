@@ -420,7 +420,7 @@ impl Execution {
             Some(Some(shown)) => *reply = shown.into(),
             Some(None) => {}
             None => {
-                *reply = error_reply(self.proto, "NOPERM the rights of the user could not be read")
+                *reply = error_reply(self.proto, "NOPERM the rights of the user could not be read");
             }
         }
     }

@@ -67,7 +67,7 @@ fn the_parts_of_a_leg_keep_their_bytes() {
     let mut encoded = Vec::new();
     summary.put(&mut encoded);
     let pinned = golden.check("summary", &encoded);
-    assert_eq!(LegSummary::decode(&pinned[4..]).as_ref(), Some(&summary));
+    assert_eq!(pinned.get(4..).and_then(LegSummary::decode).as_ref(), Some(&summary));
     assert_eq!(summary.ages().collect::<Vec<_>>(), [513]);
     golden.finish();
 }
