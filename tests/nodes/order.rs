@@ -3,9 +3,10 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::thread;
+use std::time::Duration;
 
 use crate::support::resp::{Client, Reply, bulk, ok};
-use crate::support::{Cluster, WAIT_TIMEOUT, wait_for};
+use crate::support::{Cluster, WAIT_TIMEOUT, now, wait_for};
 
 fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
@@ -150,6 +151,23 @@ fn an_invalidation_arrives_before_the_reply_to_a_later_command() {
         run(&mut writer, &format!("set {key} new"));
         assert!(lines_before_pong("").contains(&key), "{key}");
     }
+}
+
+#[test]
+fn no_write_waits_for_a_node_whose_last_caching_client_has_left() {
+    let cluster = Cluster::started(3, &[]);
+    let mut writer = cluster.client(0);
+    let mut reader = cluster.client(1);
+    let is_quick = |_| {
+        pipeline(&mut reader, "client tracking on; get k0; client tracking off");
+        let began = now();
+        for _ in 0..3 {
+            run(&mut writer, &format!("mset {}", keys(20, "v")));
+        }
+        now() - began < Duration::from_millis(900)
+    };
+    // A write gives up on a silent node after a second. A busy machine may delay some rounds.
+    assert!((0..10).any(is_quick));
 }
 
 const DELETE_BY_PATTERN: &str = "local keys = redis.call('keys', 'k*') \

@@ -33,10 +33,10 @@ use bytes::Bytes;
 use chickadee_base::audit::LogThrottle;
 use chickadee_base::log;
 use chickadee_base::types::{Event, Instant, NodeId, Phase};
-use chickadee_peer::ServerAnswer;
 use chickadee_peer::wire::bundle::parts;
 use chickadee_peer::wire::message::{EventCursor, Request, Response};
 use chickadee_peer::wire::raw::Raw;
+use chickadee_peer::{Call, ServerAnswer};
 use chickadee_system::runtime::clock::{SharedClock, within};
 use chickadee_system::runtime::tasks::Stop;
 use futures_util::StreamExt;
@@ -130,6 +130,18 @@ impl EventReader {
             }
         }
         self.observers.events.forget_reader(self.context.options.me);
+        // The writes of the other nodes would wait for this one's next poll.
+        for (node, source) in
+            reading.sources.iter().filter(|(it, _)| **it != self.context.options.me)
+        {
+            drop(self.send_poll(*node, source.next(), false));
+        }
+    }
+
+    /// Sends a poll at once, even if its answer is dropped.
+    fn send_poll(&self, node: NodeId, from: EventCursor, has_trackers: bool) -> Call {
+        let request = Request::Events(from, has_trackers).encode();
+        self.calls.peers.call(node, request, LONG_POLL_TIMEOUT + self.context.options.call_timeout)
     }
 
     /// Returns the live members that have no poll in flight, and the position for each.
@@ -260,13 +272,7 @@ impl EventReader {
         if node == self.context.options.me {
             return (node, self.own_events(node, from, has_trackers).await);
         }
-        let request = Request::Events(from, has_trackers).encode();
-        let answer = self
-            .calls
-            .peers
-            .call(node, request, LONG_POLL_TIMEOUT + self.context.options.call_timeout)
-            .await;
-        (node, answer.unwrap_or_default())
+        (node, self.send_poll(node, from, has_trackers).await.unwrap_or_default())
     }
 
     /// Answers a peer's request for events.

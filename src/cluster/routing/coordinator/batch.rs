@@ -266,7 +266,14 @@ impl Coordinator {
                 self.run_wide(program, &batch.connection).await
             }
             Some(program) => {
-                self.transactor.run_transaction(program, &batch.connection).await.bytes
+                let is_read = !program.command.spec.is_write();
+                let reply = self.transactor.run_transaction(program, &batch.connection).await.bytes;
+                // A transaction has lower limits for the values that it reads.
+                let is_too_large = is_read && reply.starts_with(b"-ERR");
+                match is_too_large.then(|| batch.next_program()).flatten() {
+                    Some(program) => self.run_wide(program, &batch.connection).await,
+                    None => reply,
+                }
             }
             None => {
                 let envelope = batch.envelope(operations.start);
