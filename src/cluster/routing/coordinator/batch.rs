@@ -45,7 +45,11 @@ use crate::view::View;
 
 /// The waves that a command over several slots tries before it runs as a transaction.
 const SPLIT_ATTEMPTS: u32 = 2;
-/// The same while blocked clients have their turns, which a transaction would not wait for.
+/// The slots from which it waits for its reservations instead. A transaction replicates an intent
+/// in each slot, and holds its keys for much longer.
+const WIDE_SLOTS_MIN: usize = 512;
+/// The same as `SPLIT_ATTEMPTS` while blocked clients have their turns, which a transaction would
+/// not wait for.
 const TURN_ATTEMPTS: u32 = 100;
 /// The pause before each of those.
 const TURN_PAUSE: Duration = Duration::from_millis(1);
@@ -262,7 +266,7 @@ impl Coordinator {
             return batch.finish_next(error);
         }
         let reply: Bytes = match batch.next_program() {
-            Some(program) if cut == Some(Cut::Memory) => {
+            Some(program) if cut == Some(Cut::Memory) || operations.len() >= WIDE_SLOTS_MIN => {
                 self.run_wide(program, &batch.connection).await
             }
             Some(program) => {
