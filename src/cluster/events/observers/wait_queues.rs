@@ -626,6 +626,7 @@ mod tests {
         waits.key_changed(&stored("a"), None, true);
         assert!(waits.has_waiters(), "the readers still have their turn");
         tokio::time::sleep(2 * WAKE_TIMEOUT).await;
+        waits.expire_wakeups();
         assert!(!waits.has_waiters());
     }
 

@@ -132,8 +132,11 @@ async fn the_finish_of_an_own_slot_travels_with_the_next_write_or_soon_after() {
     for value in 1..=5 {
         let reply = cluster.run(HOME, &["eval", INCREMENT, "2", "A", "B"]).await;
         assert_eq!(reply, format!(":{value}\r\n"));
+        cluster.run(HOME, &["set", "A", &value.to_string()]).await;
     }
-    assert_eq!(*lock(&calls), 5);
+    // One call for each commit, and one for each `SET`.
+    assert_eq!(*lock(&calls), 10);
+    cluster.run(HOME, &["eval", INCREMENT, "2", "A", "B"]).await;
     tokio::time::sleep(2 * FINISH_LINGER).await;
     assert!(!cluster.replica_has_intent(HOME));
     tokio::time::sleep(3 * FORGET_DELAY).await;
